@@ -86,7 +86,7 @@ impl Run<'_> {
             let before: Leased = leased.map(|job| (job.id, job.clone())).collect();
             let is_retry = self.replica.state.may_have_response(&self.replica.rows, &request);
             let response = self.replica.send(request.clone());
-            self.builder.answered(&response);
+            self.builder.record_response(&response);
 
             match (&request.command, &response) {
                 _ if is_retry => {}

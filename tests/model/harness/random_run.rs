@@ -77,7 +77,7 @@ impl RandomRun {
 
     fn apply(&mut self, entry: &QueueEntry) {
         let applied = self.replica.apply(entry);
-        applied.answers.iter().for_each(|response| self.builder.answered(response));
+        applied.answers.iter().for_each(|response| self.builder.record_response(response));
         let verdict = self.guarantees.check(entry, &applied, self.replica.state.next_deadline(), &self.replica.rows);
         verdict.unwrap_or_else(|problem| panic!("{problem}"));
     }

@@ -99,7 +99,7 @@ impl Pair {
         for (key, step) in &seed.requests {
             let request = self.builder.request(&self.model, *key, step);
             let answer = self.model.request(&request);
-            self.builder.answered(&answer);
+            self.builder.record_response(&answer);
             requests.push(request);
             answers.push(answer);
         }

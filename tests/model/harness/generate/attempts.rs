@@ -5,14 +5,14 @@ use proptest::{collection::vec, prelude::*, sample::select};
 use super::{
     leases::{ActionSeed, ClaimSeed, ItemSeed, LeaseChoice, item},
     picks::Pick,
-    sequences::eager,
+    sequences::runnable_spec,
     specs::SpecSeed,
-    steps::Step,
+    steps::{Step, any_cancel_mode},
 };
 
 /// Generates the steps of several entries, each with the time since the previous entry.
 pub fn attempts() -> BoxedStrategy<Vec<(u64, Vec<Step>)>> {
-    let job = (eager(), 1..3u32).prop_map(|(spec, lost_limit)| SpecSeed {
+    let job = (runnable_spec(), 1..3u32).prop_map(|(spec, lost_limit)| SpecSeed {
         lease_ms: 1_000,
         lost_limit,
         payload_bytes: None,
@@ -24,7 +24,7 @@ pub fn attempts() -> BoxedStrategy<Vec<(u64, Vec<Step>)>> {
             let resume = |queue| Step::Pause { queue, paused: false };
             let submit = Step::Submit { specs, atomic: false, once: false };
             let first =
-                vec![Step::Drain { drained: false, reason: false }, resume(None), resume(Some(2)), submit, claim];
+                vec![Step::Drain { drained: false, has_reason: false }, resume(None), resume(Some(2)), submit, claim];
             [(0, first)].into_iter().chain(later).collect()
         })
         .boxed()
@@ -47,14 +47,15 @@ fn step() -> impl Strategy<Value = Step> {
         2 => Just(ActionSeed::Release { delay_ms: 0, has_text: false, priority: None }),
         2 => item().prop_map(|item| item.action),
     ];
-    let call = (any::<usize>(), action).prop_map(|(pick, action)| ItemSeed { lease: LeaseChoice::Held(pick), action });
-    let held = || vec(any::<usize>().prop_map(Pick::Held), 1..3);
+    let call =
+        (any::<usize>(), action).prop_map(|(pick, action)| ItemSeed { lease: LeaseChoice::Current(pick), action });
+    let leased_jobs = || vec(any::<usize>().prop_map(Pick::Leased), 1..3);
     prop_oneof![
         4 => claim(),
         4 => Just(Step::Tick { hold_wall: false }),
         8 => vec(call, 1..3).prop_map(|items| Step::Leases { items, claim: None }),
-        1 => (held(), 0..3u8).prop_map(|(picks, how)| Step::Cancel { picks, how, has_text: true }),
-        2 => held().prop_map(|picks| Step::Bury { picks, has_text: true }),
-        1 => held().prop_map(Step::Kick),
+        1 => (leased_jobs(), any_cancel_mode()).prop_map(|(picks, how)| Step::Cancel { picks, how, has_text: true }),
+        2 => leased_jobs().prop_map(|picks| Step::Bury { picks, has_text: true }),
+        1 => leased_jobs().prop_map(Step::Kick),
     ]
 }

@@ -49,7 +49,7 @@ pub enum KeySeed {
     /// A name that was never used.
     Fresh,
     /// An invalid name or number: empty, too long, unprintable or too large.
-    Wrong(usize),
+    Invalid(usize),
     /// An exact retry of an earlier request.
     Again {
         pick: usize,
@@ -68,16 +68,17 @@ impl EntrySeed {
 
 /// Generates a complete log.
 pub fn log(entries: impl Into<proptest::collection::SizeRange>) -> impl Strategy<Value = Vec<EntrySeed>> {
-    let entries_of = prop_oneof![90 => entry().prop_map(|entry| vec![entry]), 1 => minute(), 1 => leases()];
+    let entries_of =
+        prop_oneof![90 => entry().prop_map(|entry| vec![entry]), 1 => starvation_entries(), 1 => attempt_entries()];
     vec(entries_of, entries).prop_map(|groups| groups.iter().flatten().take(groups.len()).cloned().collect())
 }
 
 /// Generates a log that consists of this many runs of [`attempts`], with some contention for workers in between.
 pub fn attempts_log(runs: usize) -> impl Strategy<Value = Vec<EntrySeed>> {
-    vec(prop_oneof![4 => leases(), 1 => minute()], runs).prop_map(|groups| groups.concat())
+    vec(prop_oneof![4 => attempt_entries(), 1 => starvation_entries()], runs).prop_map(|groups| groups.concat())
 }
 
-fn leases() -> BoxedStrategy<Vec<EntrySeed>> {
+fn attempt_entries() -> BoxedStrategy<Vec<EntrySeed>> {
     (attempts(), any::<u64>())
         .prop_map(|(entries, seed)| {
             let entry = |(number, (cluster_ms, steps)): (u64, (u64, Vec<Step>))| EntrySeed {
@@ -90,7 +91,7 @@ fn leases() -> BoxedStrategy<Vec<EntrySeed>> {
 }
 
 /// Generates two entries that are more than a minute apart.
-fn minute() -> BoxedStrategy<Vec<EntrySeed>> {
+fn starvation_entries() -> BoxedStrategy<Vec<EntrySeed>> {
     (prop_oneof![starvation(), limit_starvation()], 60_000..150_000u64)
         .prop_map(|([first, second], passed_ms)| vec![EntrySeed::after(0, first), EntrySeed::after(passed_ms, second)])
         .boxed()
@@ -141,7 +142,7 @@ fn key() -> impl Strategy<Value = KeySeed> {
         1 => (name(), prop_oneof![1..4u64, 1020..1030u64]).prop_map(|(name, by)| KeySeed::Skip { name, by }),
         1 => (name(), prop_oneof![0..8u64, 1020..1030u64]).prop_map(|(name, number)| KeySeed::Number { name, number }),
         3 => any::<usize>().prop_map(|pick| KeySeed::Again { pick }),
-        1 => prop_oneof![3 => Just(KeySeed::Fresh), 1 => (0..4usize).prop_map(KeySeed::Wrong)],
+        1 => prop_oneof![3 => Just(KeySeed::Fresh), 1 => (0..4usize).prop_map(KeySeed::Invalid)],
         1 => any::<usize>().prop_map(|pick| KeySeed::Conflict { pick }),
     ]
 }

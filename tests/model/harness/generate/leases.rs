@@ -42,7 +42,7 @@ pub struct ItemSeed {
 #[derive(Clone, Copy, Debug)]
 pub enum LeaseChoice {
     /// A current lease.
-    Held(usize),
+    Current(usize),
     /// Any lease that was ever granted: ended, replaced, or current.
     Granted(usize),
     /// The newest lease.
@@ -73,7 +73,7 @@ pub enum ActionSeed {
         seq: Option<u64>,
         progress: Option<u8>,
         checkpoint: Option<u8>,
-        oversized: Option<Oversized>,
+        oversized: Option<OversizedField>,
     },
     Success {
         children: Vec<SpecSeed>,
@@ -122,12 +122,12 @@ pub struct ReportSeed {
     pub more: Option<i32>,
     /// How many bytes the command wrote to standard output and error.
     pub outputs: [Option<usize>; 2],
-    pub oversized: Option<Oversized>,
+    pub oversized: Option<OversizedField>,
 }
 
 /// The field of a call that is one byte too long.
 #[derive(Clone, Copy, Debug)]
-pub enum Oversized {
+pub enum OversizedField {
     Error,
     Stdout,
     Stderr,
@@ -179,7 +179,7 @@ pub fn claim() -> BoxedStrategy<ClaimSeed> {
 
 pub fn item() -> BoxedStrategy<ItemSeed> {
     let lease = prop_oneof![
-        12 => any::<usize>().prop_map(LeaseChoice::Held),
+        12 => any::<usize>().prop_map(LeaseChoice::Current),
         4 => any::<usize>().prop_map(LeaseChoice::Granted),
         1 => pick().prop_map(LeaseChoice::MadeUp),
         2 => any::<usize>().prop_map(LeaseChoice::Again),
@@ -193,7 +193,7 @@ fn action() -> BoxedStrategy<ActionSeed> {
     let refused = select(vec![RefusedChildren::Reported, RefusedChildren::RejectFinish, RefusedChildren::Deferred]);
     let success = (children, refused, result(), report(), prop::bool::weighted(0.2));
     let value = || option::weighted(0.3, any::<u8>());
-    let oversized = select(vec![Oversized::Line, Oversized::Progress, Oversized::Checkpoint]);
+    let oversized = select(vec![OversizedField::Line, OversizedField::Progress, OversizedField::Checkpoint]);
     let touch = (0..3usize, line_bytes(), option::of(0..6u64), value(), value(), option::weighted(0.02, oversized));
 
     prop_oneof![
@@ -225,7 +225,8 @@ fn result() -> impl Strategy<Value = ResultSeed> {
 }
 
 fn report() -> BoxedStrategy<ReportSeed> {
-    let oversized = select(vec![Oversized::Error, Oversized::Stdout, Oversized::Stderr, Oversized::Line]);
+    let oversized =
+        select(vec![OversizedField::Error, OversizedField::Stdout, OversizedField::Stderr, OversizedField::Line]);
     let lines = (0..3usize, line_bytes(), option::of(0..6u64));
 
     (

@@ -2,11 +2,12 @@
 
 use proptest::{collection::vec, prelude::*, sample::select};
 
-/// The job that a step targets.
+/// The job that a step targets. The number selects one of the matching jobs, modulo their count.
 #[derive(Clone, Copy, Debug)]
 pub enum Pick {
     Live(usize),
-    Held(usize),
+    /// A job that has a lease, if any exists.
+    Leased(usize),
     Any(usize),
     /// A job that failed and was buried, if any exists.
     Failed(usize),
@@ -27,7 +28,7 @@ pub fn picks() -> impl Strategy<Value = Vec<Pick>> {
 pub fn pick() -> impl Strategy<Value = Pick> {
     prop_oneof![
         8 => any::<usize>().prop_map(Pick::Live),
-        3 => any::<usize>().prop_map(Pick::Held),
+        3 => any::<usize>().prop_map(Pick::Leased),
         6 => any::<usize>().prop_map(Pick::Any),
         2 => any::<usize>().prop_map(Pick::Failed),
         1 => Just(Pick::Unknown),

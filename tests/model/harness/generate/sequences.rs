@@ -18,17 +18,27 @@ use super::{
 type Requests = Vec<(KeySeed, Step)>;
 
 pub fn sequence() -> BoxedStrategy<Requests> {
-    prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list(), 4 => relocation()].boxed()
+    prop_oneof![
+        3 => long_attempt_history(),
+        1 => many_reasons(),
+        1 => many_key_numbers(),
+        1 => many_key_names(),
+        3 => restart(),
+        4 => resubmitted_list(),
+        4 => relocation(),
+    ]
+    .boxed()
 }
 
 /// Submits a list several times. Between submissions, some jobs fail or succeed, and lines change their keys or
 /// settings.
-fn list() -> BoxedStrategy<Requests> {
-    let line = (eager(), vec(dependency(), 0..3), option::of(0..2usize)).prop_map(|(mut spec, depends, group)| {
-        spec.ops.truncate(1);
-        spec.ops[0].depends = depends;
-        SpecSeed { group, retries: 0, payload_bytes: None, ..spec }
-    });
+fn resubmitted_list() -> BoxedStrategy<Requests> {
+    let line =
+        (runnable_spec(), vec(dependency(), 0..3), option::of(0..2usize)).prop_map(|(mut spec, depends, group)| {
+            spec.ops.truncate(1);
+            spec.ops[0].depends = depends;
+            SpecSeed { group, retries: 0, payload_bytes: None, ..spec }
+        });
 
     let round = (0..6usize, 0..12usize, 0..3u32, vec(item(), 0..3), prop::bool::weighted(0.2));
     let rounds = (vec(line, 2..7), vec(round, 2..5)).prop_map(|(mut specs, rounds)| {
@@ -81,21 +91,22 @@ fn relocation() -> BoxedStrategy<Requests> {
         ]
     });
     let leave = (0..3usize).prop_map(|id| vec![Step::Worker { id, change: WorkerSeed::Remove }]);
-    let requests = (eager(), vec(prop_oneof![3 => attempt, 1 => leave], 1..6)).prop_map(|(mut spec, events)| {
-        spec.ops[0].kind = 0;
-        let register = |id| Step::Worker { id, change: WorkerSeed::Serving { has: None, queues: vec![2] } };
-        let submit = Step::Submit { specs: vec![spec], atomic: false, once: false };
-        (0..3).map(register).chain([submit]).chain(events.concat()).map(|step| (KeySeed::None, step)).collect()
-    });
+    let requests =
+        (runnable_spec(), vec(prop_oneof![3 => attempt, 1 => leave], 1..6)).prop_map(|(mut spec, events)| {
+            spec.ops[0].kind = 0;
+            let register = |id| Step::Worker { id, change: WorkerSeed::Serving { has: None, queues: vec![2] } };
+            let submit = Step::Submit { specs: vec![spec], atomic: false, once: false };
+            (0..3).map(register).chain([submit]).chain(events.concat()).map(|step| (KeySeed::None, step)).collect()
+        });
     requests.boxed()
 }
 
 /// Generates the requests of two entries. A job that needs an entire machine waits. A minute later, a worker claims a
 /// lower-priority job and then requests more jobs.
 pub fn starvation() -> BoxedStrategy<[Requests; 2]> {
-    const WHOLE: u64 = 5;
+    const WHOLE_MACHINE_RAM: u64 = 5;
     let job = |priority, ram| {
-        eager().prop_map(move |spec| SpecSeed {
+        runnable_spec().prop_map(move |spec| SpecSeed {
             priority: Some(priority),
             needs: Some(Amounts { cores: None, ram: Some(ram), disk: None, time: None }),
             ops: spec.ops.into_iter().map(|op| OpSeed { priority: None, ..op }).collect(),
@@ -103,12 +114,12 @@ pub fn starvation() -> BoxedStrategy<[Requests; 2]> {
         })
     };
 
-    (job(-20, WHOLE), job(20, 1), 0..3usize)
+    (job(-20, WHOLE_MACHINE_RAM), job(20, 1), 0..3usize)
         .prop_map(|(large, small, worker)| {
-            let come = |spec| {
+            let unpause_and_submit = |spec| {
                 let unpause = |queue| Step::Pause { queue, paused: false };
                 let submit = Step::Submit { specs: vec![spec], atomic: false, once: false };
-                [Step::Drain { drained: false, reason: false }, unpause(None), unpause(Some(2)), submit]
+                [Step::Drain { drained: false, has_reason: false }, unpause(None), unpause(Some(2)), submit]
             };
             let claim = |ids, free| {
                 let seed =
@@ -116,7 +127,7 @@ pub fn starvation() -> BoxedStrategy<[Requests; 2]> {
                 Step::Claim(seed)
             };
             let claims = [claim(Some(vec![Pick::Newest]), None), claim(None, Some(FreeSeed::Left))];
-            [come(large).to_vec(), [&come(small)[..], &claims].concat()]
+            [unpause_and_submit(large).to_vec(), [&unpause_and_submit(small)[..], &claims].concat()]
                 .map(|steps| steps.into_iter().map(|step| (KeySeed::None, step)).collect::<Requests>())
         })
         .boxed()
@@ -142,12 +153,12 @@ pub fn limit_starvation() -> BoxedStrategy<[Requests; 2]> {
 }
 
 /// Runs a new job, within one entry, more times than the attempt history retains.
-fn life() -> BoxedStrategy<Requests> {
-    let turns = vec(turn(), 1..40).prop_map(|turns| turns.concat());
-    (eager(), turns)
+fn long_attempt_history() -> BoxedStrategy<Requests> {
+    let turns = vec(attempt_or_edit(), 1..40).prop_map(|turns| turns.concat());
+    (runnable_spec(), turns)
         .prop_map(|(spec, turns)| {
             let open = [
-                Step::Drain { drained: false, reason: false },
+                Step::Drain { drained: false, has_reason: false },
                 Step::Pause { queue: None, paused: false },
                 Step::Submit { specs: vec![spec], atomic: false, once: false },
             ];
@@ -157,7 +168,7 @@ fn life() -> BoxedStrategy<Requests> {
 }
 
 /// Generates a spec whose job can run immediately.
-pub fn eager() -> impl Strategy<Value = SpecSeed> {
+pub fn runnable_spec() -> impl Strategy<Value = SpecSeed> {
     spec().prop_map(|spec| SpecSeed {
         fault: None,
         queue: 2,
@@ -177,7 +188,7 @@ pub fn eager() -> impl Strategy<Value = SpecSeed> {
 }
 
 /// Claims the newest job, if no worker holds it, and ends its lease.
-fn turn() -> impl Strategy<Value = Vec<Step>> {
+fn attempt_or_edit() -> impl Strategy<Value = Vec<Step>> {
     let failure = outputs().prop_map(|outputs| {
         let report = ReportSeed { outputs, ..ReportSeed::default() };
         ActionSeed::Failure { reason: "interrupted", retryable: None, delay_ms: None, report }
@@ -208,14 +219,14 @@ fn turn() -> impl Strategy<Value = Vec<Step>> {
         vec![Step::Claim(ClaimSeed { ids, start: true, max: 1, ..ClaimSeed::default() }), call]
     });
 
-    let edit = spec().prop_map(|spec| vec![Step::Edit { pick: Pick::Newest, to: Some(spec), is_current: None }]);
+    let edit = spec().prop_map(|spec| vec![Step::Edit { pick: Pick::Newest, changes: Some(spec), is_current: None }]);
     let hold = Just(vec![Step::Bury { picks: vec![Pick::Newest], has_text: true }]);
     let kick = Just(vec![Step::Kick(vec![Pick::Newest])]);
     prop_oneof![20 => call, 1 => edit, 1 => hold, 2 => kick]
 }
 
 /// Buries and kicks a job until it has more reasons than are retained.
-fn reasons() -> impl Strategy<Value = Requests> {
+fn many_reasons() -> impl Strategy<Value = Requests> {
     (any::<usize>(), 90..120usize).prop_map(|(pick, times)| {
         let picks = vec![Pick::Live(pick)];
         repeat(times, &[Step::Bury { picks: picks.clone(), has_text: true }, Step::Kick(picks)])
@@ -223,12 +234,12 @@ fn reasons() -> impl Strategy<Value = Requests> {
 }
 
 /// Uses one idempotency name many times.
-fn numbers() -> impl Strategy<Value = Requests> {
+fn many_key_numbers() -> impl Strategy<Value = Requests> {
     (0..4usize, 1..60usize).prop_map(|(name, times)| vec![(KeySeed::Next { name }, Step::Environment(0)); times])
 }
 
 /// Uses many idempotency names once each, so that they later expire together.
-fn names() -> impl Strategy<Value = Requests> {
+fn many_key_names() -> impl Strategy<Value = Requests> {
     vec(Just((KeySeed::Fresh, Step::Environment(0))), 250..270)
 }
 

@@ -143,8 +143,8 @@ impl StateView for Replica {
     }
 
     fn held_ram_mb(&self, worker: &str) -> Vec<u64> {
-        let held = self.state.jobs_leased_by(worker).filter_map(|id| self.state.job(id));
-        held.map(|job| self.state.needs(job).ram_mb).collect()
+        let leased = self.state.jobs_leased_by(worker).filter_map(|id| self.state.job(id));
+        leased.map(|job| self.state.needs(job).ram_mb).collect()
     }
 
     fn schedule_position(&self, name: &str) -> Option<(Index, NextSlot)> {

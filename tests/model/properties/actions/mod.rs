@@ -121,7 +121,7 @@ fn any_command(run: &mut Run) {
             run.send(user, command)
         }
     };
-    run.clients.builder.answered(&response);
+    run.clients.builder.record_response(&response);
 }
 
 fn choose_live_job(run: &mut Run, is_candidate: impl Fn(&Job) -> bool) -> Option<JobId> {

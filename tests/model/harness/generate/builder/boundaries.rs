@@ -24,14 +24,14 @@ enum Number<'a> {
 }
 
 /// Changes one number of the command, if it has any.
-pub fn put(command: &mut Command, which: usize, odd: usize) {
+pub fn inject(command: &mut Command, field_index: usize, value_index: usize) {
     let mut numbers = of_command(command);
     let count = numbers.len();
-    let odd = BOUNDARIES[odd % BOUNDARIES.len()];
-    match numbers.get_mut(which % count.max(1)) {
-        Some(Number::U32(number)) => **number = u32::try_from(odd).unwrap_or(u32::MAX),
-        Some(Number::U64(number)) => **number = odd,
-        Some(Number::I64(number)) => **number = i64::try_from(odd).unwrap_or(i64::MIN),
+    let value = BOUNDARIES[value_index % BOUNDARIES.len()];
+    match numbers.get_mut(field_index % count.max(1)) {
+        Some(Number::U32(number)) => **number = u32::try_from(value).unwrap_or(u32::MAX),
+        Some(Number::U64(number)) => **number = value,
+        Some(Number::I64(number)) => **number = i64::try_from(value).unwrap_or(i64::MIN),
         None => {}
     }
 }
@@ -52,8 +52,8 @@ fn of_command(command: &mut Command) -> Vec<Number<'_>> {
         | Command::Archive { ids }
         | Command::Delete { ids } => of_ids(ids).collect(),
         Command::Priority { ids, priority } => of_ids(ids).chain([Number::I64(&mut priority.0)]).collect(),
-        Command::Autoarchive(which) => {
-            which.age_ms.iter_mut().map(Number::U64).chain([Number::U32(&mut which.limit)]).collect()
+        Command::Autoarchive(autoarchive) => {
+            autoarchive.age_ms.iter_mut().map(Number::U64).chain([Number::U32(&mut autoarchive.limit)]).collect()
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
             edit.spec.iter_mut().flatten().flat_map(of_spec).collect()
@@ -84,7 +84,9 @@ fn of_spec(spec: &mut Arc<Spec>) -> Vec<Number<'_>> {
     let mut numbers =
         vec![Number::U32(&mut policy.retries), Number::U32(&mut policy.lost_limit), Number::U64(&mut policy.lease_ms)];
     // With a cap of 0, only the jitter determines whether there is a delay, and the model cannot predict the jitter.
-    numbers.extend((policy.backoff_cap_ms > 0).then_some(Number::U64(&mut policy.backoff_base_ms)));
+    if policy.backoff_cap_ms > 0 {
+        numbers.push(Number::U64(&mut policy.backoff_base_ms));
+    }
     numbers.extend(policy.no_retry_after_ms.iter_mut().map(Number::U64));
     numbers.extend(spec.priority.iter_mut().map(|priority| Number::I64(&mut priority.0)));
     numbers.extend(spec.limits.iter_mut().filter_map(|(_, max)| max.as_mut()).map(Number::U32));

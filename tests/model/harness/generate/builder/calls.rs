@@ -15,10 +15,13 @@ use super::{
 use crate::harness::generate::{
     StateView,
     leases::{
-        ActionSeed, ClaimSeed, FreeSeed, ItemSeed, LeaseChoice, Oversized, RefusedChildren, ReportSeed, ResultSeed,
+        ActionSeed, ClaimSeed, FreeSeed, ItemSeed, LeaseChoice, OversizedField, RefusedChildren, ReportSeed, ResultSeed,
     },
     picks::Pick,
 };
+
+/// The memory of each machine, which equals the request of the largest regular job.
+const MACHINE_MB: u64 = 500;
 
 impl RequestBuilder {
     pub(super) fn item(&mut self, state: &dyn StateView, seed: &ItemSeed) -> LeaseItem {
@@ -27,13 +30,13 @@ impl RequestBuilder {
             LeaseChoice::Again(pick) if !self.calls.is_empty() => {
                 return recent(&self.calls, pick).expect("the list is not empty").clone();
             }
-            LeaseChoice::Held(pick) | LeaseChoice::Again(pick) if !leased.is_empty() => leased[pick % leased.len()],
+            LeaseChoice::Current(pick) | LeaseChoice::Again(pick) if !leased.is_empty() => leased[pick % leased.len()],
             LeaseChoice::Granted(pick) if !self.granted.is_empty() => {
                 *recent(&self.granted, pick).expect("the list is not empty")
             }
             LeaseChoice::Latest => self.granted.last().copied().unwrap_or((JobId(1), LeaseId(1))),
             LeaseChoice::MadeUp(pick) => (id(state, pick), LeaseId(state.last_lease().0 + 7)),
-            LeaseChoice::Held(pick) | LeaseChoice::Granted(pick) | LeaseChoice::Again(pick) => {
+            LeaseChoice::Current(pick) | LeaseChoice::Granted(pick) | LeaseChoice::Again(pick) => {
                 (id(state, Pick::Any(pick)), LeaseId(1))
             }
         };
@@ -53,15 +56,15 @@ impl RequestBuilder {
                 let mut progress = number(progress);
                 let mut checkpoint = number(checkpoint);
                 match oversized {
-                    Some(Oversized::Line) => log.push(("note".into(), text(4_097))),
-                    Some(Oversized::Progress) => progress = Some(Json(text(4_097))),
-                    Some(Oversized::Checkpoint) => checkpoint = Some(Json(text((256 << 10) + 1))),
+                    Some(OversizedField::Line) => log.push(("note".into(), text(4_097))),
+                    Some(OversizedField::Progress) => progress = Some(Json(text(4_097))),
+                    Some(OversizedField::Checkpoint) => checkpoint = Some(Json(text((256 << 10) + 1))),
                     _ => {}
                 }
                 LeaseAction::Touch { log, log_seq: *seq, progress, checkpoint }
             }
-            ActionSeed::Success { children, refused, result: has, report: seed, remove } => {
-                let result = result(state.free_bytes(job), *has);
+            ActionSeed::Success { children, refused, result: result_seed, report: seed, remove } => {
+                let result = result(state.free_bytes(job), *result_seed);
                 let jobs = self.specs(state, children);
                 let report = Box::new(report(seed));
                 let success = match refused {
@@ -79,24 +82,21 @@ impl RequestBuilder {
                 delay_ms: *delay_ms,
                 report: Box::new(report(seed)),
             },
-            ActionSeed::Release { delay_ms, has_text, priority } => with(
+            ActionSeed::Release { delay_ms, has_text, priority } => with_priority(
                 *priority,
                 LeaseAction::Release { delay_ms: *delay_ms, reason: has_text.then(|| "must go".into()) },
             ),
             ActionSeed::Bury { has_text, priority } => {
-                with(*priority, LeaseAction::Bury { reason: has_text.then(|| "looks wrong".into()) })
+                with_priority(*priority, LeaseAction::Bury { reason: has_text.then(|| "looks wrong".into()) })
             }
         }
     }
 }
 
-fn with(priority: Option<i64>, action: LeaseAction) -> LeaseAction {
+fn with_priority(priority: Option<i64>, action: LeaseAction) -> LeaseAction {
     let extra = priority.map(|priority| LeaseActionModifier::Priority(Priority(priority)));
     extra.map_or(action.clone(), |extra| LeaseAction::With(Box::new(action), extra))
 }
-
-/// The memory of each machine, which equals the request of the largest regular job.
-const MACHINE_MB: u64 = 500;
 
 pub fn claim(state: &dyn StateView, seed: &ClaimSeed) -> Claim {
     let worker = format!("worker{}", seed.worker);
@@ -117,7 +117,7 @@ pub fn claim(state: &dyn StateView, seed: &ClaimSeed) -> Claim {
     Claim {
         free: seed.free.as_ref().map(|seed| match seed {
             FreeSeed::Amounts(amounts) => free(amounts),
-            FreeSeed::Left => left(state, &worker),
+            FreeSeed::Left => remaining_capacity(state, &worker),
         }),
         host: "host".into(),
         pid: 40 + seed.worker as u32,
@@ -136,7 +136,7 @@ fn queues(seed: &ClaimSeed) -> Vec<Arc<str>> {
     seed.queues.iter().map(|queue| QUEUES[*queue].into()).collect()
 }
 
-fn left(state: &dyn StateView, worker: &str) -> Free {
+fn remaining_capacity(state: &dyn StateView, worker: &str) -> Free {
     let taken_mb = state.held_ram_mb(worker).into_iter().fold(0, u64::saturating_add);
     Free { ram_mb: Some(MACHINE_MB.saturating_sub(taken_mb)), ..Free::default() }
 }
@@ -178,10 +178,10 @@ fn report(seed: &ReportSeed) -> FinishReport {
     };
 
     match seed.oversized {
-        Some(Oversized::Error) => report.error = Some(text(4_097)),
-        Some(Oversized::Stdout) => report.stdout = Some(text(65_537)),
-        Some(Oversized::Stderr) => report.stderr = Some(text(65_537)),
-        Some(Oversized::Line) => report.log.push(("note".into(), text(4_097))),
+        Some(OversizedField::Error) => report.error = Some(text(4_097)),
+        Some(OversizedField::Stdout) => report.stdout = Some(text(65_537)),
+        Some(OversizedField::Stderr) => report.stderr = Some(text(65_537)),
+        Some(OversizedField::Line) => report.log.push(("note".into(), text(4_097))),
         _ => {}
     }
     report

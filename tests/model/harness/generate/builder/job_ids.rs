@@ -31,7 +31,7 @@ pub fn id(state: &dyn StateView, pick: Pick) -> JobId {
     let chosen = |ids: Vec<JobId>, pick: usize| nth(&ids, pick).copied().unwrap_or(unknown);
     match pick {
         Pick::Live(pick) => chosen(matching(state, |job| job.is_live), pick),
-        Pick::Held(pick) => {
+        Pick::Leased(pick) => {
             let leased = matching(state, |job| job.lease.is_some());
             nth(&leased, pick).copied().unwrap_or_else(|| id(state, Pick::Live(pick)))
         }

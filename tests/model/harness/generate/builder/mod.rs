@@ -11,8 +11,8 @@ use raftq_core::RestorePoint;
 use raftq_types::{
     applied::CommandResponse,
     command::{
-        Autoarchive, CancelHow, ClaimTarget, Command, CommandRequest, EntryClocks, Free, IdempotencyKey, JobEdit,
-        LeaseAction, LeaseItem, Notification, PolicyChange, PoolChange, WorkerChange,
+        Autoarchive, ClaimTarget, Command, CommandRequest, EntryClocks, Free, IdempotencyKey, JobEdit, LeaseAction,
+        LeaseItem, Notification, PolicyChange, PoolChange, WorkerChange,
     },
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     job::{Json, LeaderTerm},
@@ -33,7 +33,7 @@ use super::{
 const KINDS: [&str; 3] = ["exec", "sleep", "etl.load"];
 const QUEUES: [&str; 3] = ["default", "slow", "q.$3"];
 /// Exceeds the number of job IDs and leases that are issued between a backup and its restore.
-const JUMP: u64 = 50;
+const RESTORE_GAP: u64 = 50;
 
 /// Records requests and leases, so that later steps can retry them, send them late, or send them for the wrong job.
 #[derive(Debug)]
@@ -45,10 +45,10 @@ pub struct RequestBuilder {
     digests: u128,
     next_number: BTreeMap<usize, u64>,
     /// Number of single-use idempotency names so far.
-    fresh: usize,
+    single_use_names: usize,
     granted: Vec<(JobId, LeaseId)>,
     calls: Vec<LeaseItem>,
-    cursor: Option<(WallMs, JobId)>,
+    archive_cursor: Option<(WallMs, JobId)>,
     /// Makes the choices of [`features`] for the current entry.
     features: Option<StdRng>,
 }
@@ -61,10 +61,10 @@ impl RequestBuilder {
             keyed_requests: Vec::new(),
             digests: 0,
             next_number: BTreeMap::new(),
-            fresh: 0,
+            single_use_names: 0,
             granted: Vec::new(),
             calls: Vec::new(),
-            cursor: None,
+            archive_cursor: None,
             features: None,
         }
     }
@@ -89,10 +89,10 @@ impl RequestBuilder {
     /// Builds a restore of the current state.
     pub fn restore_point(&self, state: &dyn StateView, paused: bool) -> RestorePoint {
         RestorePoint {
-            index: Index(state.index().0 + JUMP),
+            index: Index(state.index().0 + RESTORE_GAP),
             wall: self.clocks.wall,
-            last_job: JobId(state.last_job().0 + JUMP),
-            last_lease: LeaseId(state.last_lease().0 + JUMP),
+            last_job: JobId(state.last_job().0 + RESTORE_GAP),
+            last_lease: LeaseId(state.last_lease().0 + RESTORE_GAP),
             paused,
         }
     }
@@ -106,7 +106,7 @@ impl RequestBuilder {
             let mut request = earlier.clone();
             if let KeySeed::Conflict { .. } = key {
                 request.command = self.extended_command(state, step);
-                request.key.as_mut().expect("it was kept for its key").digest = self.digest();
+                request.key.as_mut().expect("only requests with a key are recorded").digest = self.digest();
             }
             return request;
         }
@@ -126,10 +126,13 @@ impl RequestBuilder {
     }
 
     /// Records the leases that a response granted.
-    pub fn answered(&mut self, answer: &CommandResponse) {
-        let claimed = match answer {
+    pub fn record_response(&mut self, response: &CommandResponse) {
+        let claimed = match response {
             CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. } => claimed,
-            CommandResponse::Archived { next, .. } => return self.cursor = *next,
+            CommandResponse::Archived { next, .. } => {
+                self.archive_cursor = *next;
+                return;
+            }
             _ => return,
         };
         self.granted.extend(claimed.iter().flatten().map(|claimed| (claimed.job, claimed.lease)));
@@ -152,12 +155,12 @@ impl RequestBuilder {
             KeySeed::Skip { name, by } => next(name, by),
             KeySeed::Number { name, number } => (name, number),
             KeySeed::Fresh => {
-                self.fresh += 1;
-                return ("alice", Some(self.keyed(format!("visitor{}", self.fresh), 7)));
+                self.single_use_names += 1;
+                return ("alice", Some(self.keyed(format!("visitor{}", self.single_use_names), 7)));
             }
-            KeySeed::Wrong(how) => {
-                let name = [String::new(), "n".repeat(201), "tab\t".to_owned(), "client0".to_owned()][how].clone();
-                return ("alice", Some(self.keyed(name, (1 << 53) - u64::from(how < 3))));
+            KeySeed::Invalid(flaw) => {
+                let name = [String::new(), "n".repeat(201), "tab\t".to_owned(), "client0".to_owned()][flaw].clone();
+                return ("alice", Some(self.keyed(name, (1 << 53) - u64::from(flaw < 3))));
             }
         };
 
@@ -211,8 +214,7 @@ impl RequestBuilder {
                 claim: claim.as_ref().map(|seed| calls::claim(state, seed)),
             },
             Step::Cancel { picks, how, has_text } => {
-                let how = [CancelHow::Waiting, CancelHow::Kill, CancelHow::AfterOp][*how as usize];
-                Command::Cancel { ids: ids(state, picks), how, reason: reason(*has_text) }
+                Command::Cancel { ids: ids(state, picks), how: *how, reason: reason(*has_text) }
             }
             Step::Kick(picks) => Command::Kick { ids: ids(state, picks) },
             Step::Bury { picks, has_text } => Command::Bury { ids: ids(state, picks), reason: reason(*has_text) },
@@ -221,36 +223,34 @@ impl RequestBuilder {
             }
             Step::Archive(picks) => Command::Archive { ids: ids(state, picks) },
             Step::Autoarchive { age_ms, limit, follow } => {
-                let after = self.cursor.filter(|_| *follow);
+                let after = self.archive_cursor.filter(|_| *follow);
                 Command::Autoarchive(Autoarchive { age_ms: *age_ms, limit: *limit, after })
             }
             Step::Delete(picks) => Command::Delete { ids: ids(state, picks) },
-            Step::Edit { pick, to, is_current } => {
+            Step::Edit { pick, changes, is_current } => {
                 let id = id(state, *pick);
-                let spec = Ok(to.as_ref().and_then(|seed| self.edited(state, id, seed)));
+                let spec = Ok(changes.as_ref().and_then(|seed| self.edited(state, id, seed)));
                 let read_at = is_current.map(|is_current| version(state, id, is_current));
                 let edit = Box::new(JobEdit { spec, read_at });
-                if state.rules().explicit_needs_edits && to.as_ref().is_some_and(|seed| seed.has_text) {
+                if state.rules().explicit_needs_edits && changes.as_ref().is_some_and(|seed| seed.has_text) {
                     Command::EditNeeds { id, edit }
                 } else {
                     Command::Edit { id, edit }
                 }
             }
-            Step::Oversized { verb, many } => oversized(self.command(state, verb), *many),
-            Step::Boundary { step, which, odd } => {
+            Step::Oversized { step, has_too_many_items } => oversized(self.command(state, step), *has_too_many_items),
+            Step::Boundary { step, field_index, value_index } => {
                 let mut command = self.command(state, step);
-                boundaries::put(&mut command, *which, *odd);
+                boundaries::inject(&mut command, *field_index, *value_index);
                 command
             }
-            Step::Chunk { verb, chosen } => chunk(state, self.command(state, verb), *chosen),
-            Step::If { pick, is_current, then } => {
+            Step::Chunk { step, selection } => chunk(state, self.command(state, step), *selection),
+            Step::IfVersion { pick, is_current, then } => {
                 let id = id(state, *pick);
                 let version = version(state, id, *is_current);
                 Command::IfVersion { id, version, command: Box::new(self.command(state, then)) }
             }
-            Step::Drain { drained, reason: has_text } => {
-                Command::Drain { drained: *drained, reason: reason(*has_text) }
-            }
+            Step::Drain { drained, has_reason } => Command::Drain { drained: *drained, reason: reason(*has_reason) },
             Step::Pause { queue, paused } => {
                 Command::Pause { queue: queue.map(|queue| QUEUES[queue].into()), paused: *paused }
             }
@@ -263,7 +263,7 @@ impl RequestBuilder {
             Step::FailureCommand { policy, command } => {
                 Command::PolicyAndFailureCommand(settings(policy), command.map(specs::failure_command))
             }
-            Step::Tell { pick, job } => {
+            Step::Notify { pick, job } => {
                 let notices = state.notices();
                 let notice = notices.keys().nth(pick % notices.len().max(1)).copied().unwrap_or_default();
                 let job = job.as_ref().and_then(|seed| self.spec(state, seed).ok());
@@ -271,7 +271,7 @@ impl RequestBuilder {
             }
             Step::Worker { id, change } => Command::Worker(worker(format!("worker{id}").into(), change)),
             Step::ForgetQueue(queue) => Command::ForgetQueue { queue: QUEUES[*queue].into() },
-            Step::Forget(group) => Command::Forget { resource_group: format!("rg{group}").into() },
+            Step::ForgetResourceGroup(group) => Command::Forget { resource_group: format!("rg{group}").into() },
             Step::Environment(number) => {
                 Command::Environment { digest: *number as u128, value: Json("{\"LANG\": \"C\"}".into()) }
             }
@@ -287,7 +287,7 @@ fn version(state: &dyn StateView, id: JobId, is_current: bool) -> Index {
     if is_current { now } else { Index(now.0 + 1) }
 }
 
-fn chunk(state: &dyn StateView, command: Command, chosen: Selection) -> Command {
+fn chunk(state: &dyn StateView, command: Command, selection: Selection) -> Command {
     let (Command::Cancel { ids, .. }
     | Command::Kick { ids }
     | Command::Bury { ids, .. }
@@ -295,10 +295,12 @@ fn chunk(state: &dyn StateView, command: Command, chosen: Selection) -> Command 
     | Command::Archive { ids }
     | Command::Delete { ids }) = &command
     else {
-        panic!("only verbs on jobs come in pieces: {command:?}")
+        panic!("only job commands are sent in chunks: {command:?}")
     };
-    let (ids, next) = (ids.clone(), ids.last().copied());
-    let versions = match chosen {
+
+    let ids = ids.clone();
+    let next = ids.last().copied();
+    let versions = match selection {
         Selection::ById => Vec::new(),
         Selection::Unchanged => ids.iter().map(|id| version(state, *id, true)).collect(),
         Selection::HalfChanged => ids.iter().enumerate().map(|(at, id)| version(state, *id, at % 2 == 0)).collect(),
@@ -307,10 +309,10 @@ fn chunk(state: &dyn StateView, command: Command, chosen: Selection) -> Command 
 }
 
 /// Makes a command too large: too many items, or a reason that is too long.
-fn oversized(mut command: Command, many: bool) -> Command {
+fn oversized(mut command: Command, has_too_many_items: bool) -> Command {
     const ONE_TOO_MANY: usize = 10_001;
     match &mut command {
-        Command::Cancel { ids, reason, .. } | Command::Bury { ids, reason } if !many => {
+        Command::Cancel { ids, reason, .. } | Command::Bury { ids, reason } if !has_too_many_items => {
             ids.truncate(1);
             *reason = Some(calls::text(4_097));
         }
@@ -325,7 +327,7 @@ fn oversized(mut command: Command, many: bool) -> Command {
             items.resize(ONE_TOO_MANY, items[0].clone());
         }
         Command::Submit { jobs, .. } => jobs.resize(ONE_TOO_MANY, Err(Refusal::Aborted)),
-        Command::Claim(claim) if many => claim.wanted = ClaimTarget::Ids(vec![JobId(1); 1_001]),
+        Command::Claim(claim) if has_too_many_items => claim.wanted = ClaimTarget::Ids(vec![JobId(1); 1_001]),
         Command::Claim(claim) => claim.wanted = ClaimTarget::Queues(vec![QUEUES[0].into(); 1_001]),
         Command::Drain { reason, .. } => *reason = Some(calls::text(4_097)),
         Command::Autoarchive(wanted) => wanted.limit = ONE_TOO_MANY as u32,
