@@ -111,7 +111,7 @@ const TIMES: u32 = 2;
 
 #[test]
 fn generate_logs_covers_every_command_and_rejection() {
-    let mut seen = BTreeMap::new();
+    let mut coverage = BTreeMap::new();
     for seed in 0..SEEDS {
         let mut pair = Pair::new();
         for step in seeded_log(seed, ENTRIES) {
@@ -119,41 +119,41 @@ fn generate_logs_covers_every_command_and_rejection() {
             let (requests, responses) = pair.model_only(&step);
 
             for (request, response) in requests.iter().zip(&responses) {
-                count(&mut seen, &request.command, response);
+                count(&mut coverage, &request.command, response);
             }
             for job in pair.model.effects.news.iter().filter_map(|id| pair.model.jobs.get(id)) {
-                count_retained(&mut seen, job);
+                count_retained(&mut coverage, job);
             }
-            count_effects(&mut seen, &pair.model.effects);
-            count_scheduling(&mut seen, &pair.model);
-            count_stops(&mut seen, &pair.model);
-            count_names(&mut seen, &pair.model, pair.model.names_dropped - dropped);
+            count_effects(&mut coverage, &pair.model.effects);
+            count_scheduling(&mut coverage, &pair.model);
+            count_stops(&mut coverage, &pair.model);
+            count_names(&mut coverage, &pair.model, pair.model.names_dropped - dropped);
             for held_by in pair.model.live().flat_map(|job| pair.model.held_by(job)) {
-                *seen.entry(("held by", obstacle(&held_by))).or_default() += 1;
+                *coverage.entry(("held by", obstacle(&held_by))).or_default() += 1;
             }
         }
 
-        *seen.entry(("list", "replaces a job")).or_default() += pair.model.replaced;
+        *coverage.entry(("list", "replaces a job")).or_default() += pair.model.replaced;
         for (when, index) in [("as it became ready", 0), ("by a tick", 1)] {
-            *seen.entry(("impossible", when)).or_default() += pair.model.found_impossible[index];
+            *coverage.entry(("impossible", when)).or_default() += pair.model.found_impossible[index];
         }
         for taken in pair.model.schedules.values().flat_map(|schedule| &schedule.taken) {
-            *seen.entry(("slot", outcome(&taken.outcome))).or_default() += 1;
+            *coverage.entry(("slot", outcome(&taken.outcome))).or_default() += 1;
         }
     }
 
     for (verb, outcomes) in EXPECTED {
         for outcome in *outcomes {
-            let times = seen.get(&(*verb, *outcome)).copied().unwrap_or_default();
-            assert!(times >= TIMES, "{verb}: {outcome} was reached {times} times; all: {seen:?}");
+            let times = coverage.get(&(*verb, *outcome)).copied().unwrap_or_default();
+            assert!(times >= TIMES, "{verb}: {outcome} was reached {times} times; all: {coverage:?}");
         }
     }
 }
 
-type Seen = BTreeMap<(&'static str, &'static str), u32>;
+type Coverage = BTreeMap<(&'static str, &'static str), u32>;
 
-fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
-    let mut note = |verb, outcome| *seen.entry((verb, outcome)).or_default() += 1;
+fn count(coverage: &mut Coverage, command: &Command, answer: &CommandResponse) {
+    let mut note = |verb, outcome| *coverage.entry((verb, outcome)).or_default() += 1;
     match answer {
         CommandResponse::Refused(Refusal::Conflict { .. })
             if !matches!(command, Command::Schedule(_) | Command::IfVersion { .. }) =>
@@ -197,8 +197,8 @@ fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
     }
 }
 
-fn count_retained(seen: &mut Seen, job: &Job) {
-    let mut note = |what, is_so| *seen.entry(("retained", what)).or_default() += u32::from(is_so);
+fn count_retained(coverage: &mut Coverage, job: &Job) {
+    let mut note = |case, is_reached| *coverage.entry(("retained", case)).or_default() += u32::from(is_reached);
     note("ten attempts of more", job.ops.iter().any(|op| op.history.len() > 10));
     note("a hundred reasons of more", job.reasons.len() > 100);
     note("newest lines", job.log_dropped > 0);
@@ -207,25 +207,25 @@ fn count_retained(seen: &mut Seen, job: &Job) {
 }
 
 /// Counts how idempotency names were dropped. `dropped` is the count for one entry, which has at most a few ticks.
-fn count_names(seen: &mut Seen, model: &Model, dropped: u32) {
-    let mut note = |what, is_so| *seen.entry(("names", what)).or_default() += u32::from(is_so);
+fn count_names(coverage: &mut Coverage, model: &Model, dropped: u32) {
+    let mut note = |case, is_reached| *coverage.entry(("names", case)).or_default() += u32::from(is_reached);
     note("used in a row", model.keys.values().any(|name| name.rises > 32));
     note("dropped", dropped > 0);
     note("too many to drop at once", dropped >= 256);
 }
 
-fn count_scheduling(seen: &mut Seen, model: &Model) {
-    let mut note = |what, is_so| *seen.entry(("scheduling", what)).or_default() += u32::from(is_so);
+fn count_scheduling(coverage: &mut Coverage, model: &Model) {
+    let mut note = |case, is_reached| *coverage.entry(("scheduling", case)).or_default() += u32::from(is_reached);
     note("turn", !model.turns.is_empty());
     note("unhealthy worker", model.workers.values().any(|worker| worker.failure_streak.is_some()));
-    note("prefetch", model.live().any(|job| job.held().is_some_and(|(_, lease)| lease.prefetched)));
+    note("prefetch", model.live().any(|job| job.leased_op().is_some_and(|(_, lease)| lease.prefetched)));
 }
 
-fn count_stops(seen: &mut Seen, model: &Model) {
-    let mut note = |what, is_so| *seen.entry(("stops", what)).or_default() += u32::from(is_so);
+fn count_stops(coverage: &mut Coverage, model: &Model) {
+    let mut note = |case, is_reached| *coverage.entry(("stops", case)).or_default() += u32::from(is_reached);
     for job in model.effects.news.iter().filter_map(|id| model.jobs.get(id)) {
         note("recall", model.stop_request(job) == Some(StopRequest::Recall));
-        note("pending hold", job.held().is_some_and(|(_, lease)| lease.hold_after));
+        note("pending hold", job.leased_op().is_some_and(|(_, lease)| lease.hold_after));
         let expired = job.ops.iter().filter(|op| matches!(op.last, Some((_, LeaseEnd::Expired))));
         for reason in expired.filter_map(|op| op.history.last()?.fail_reason.as_deref()) {
             note("expired after timeout", reason == "time");
@@ -235,8 +235,8 @@ fn count_stops(seen: &mut Seen, model: &Model) {
     note("timeout", model.jobs.values().any(|job| model.stop_request(job) == Some(StopRequest::Timeout)));
 }
 
-fn count_effects(seen: &mut Seen, effects: &Effects) {
-    let mut note = |what, times: usize| *seen.entry(("effects", what)).or_default() += times as u32;
+fn count_effects(coverage: &mut Coverage, effects: &Effects) {
+    let mut note = |case, times: usize| *coverage.entry(("effects", case)).or_default() += times as u32;
     let stops = |expected_signal| effects.stops.iter().filter(|(_, _, signal)| *signal == expected_signal).count();
     note("stop: term", stops(CancelSignal::Term));
     note("stop: kill", stops(CancelSignal::Kill));
@@ -244,7 +244,7 @@ fn count_effects(seen: &mut Seen, effects: &Effects) {
     note("removed", effects.removed.len());
     note("settings", usize::from(effects.settings));
     for (_, news) in &effects.schedules {
-        *seen.entry(("effects on schedules", event_name(news))).or_default() += 1;
+        *coverage.entry(("effects on schedules", event_name(news))).or_default() += 1;
     }
 }
 

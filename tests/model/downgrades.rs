@@ -16,12 +16,12 @@ const NEWER_DATA: [&str; 4] = ["start_rerunnable: true", "ReleaseWithCause", "gr
 
 #[test]
 fn downgrade_random_commands_leaves_no_newer_data() {
-    let mut seen = BTreeSet::new();
+    let mut covered = BTreeSet::new();
     for_each_seed(3, |seed| {
         let mut pair = Pair::new();
         for request in seeded_log(seed, 400).iter().flat_map(|entry| pair.model_only(entry).0) {
             let carrier = carrier(&request.command);
-            seen.extend(newer_data(&request.command).map(|data| (carrier, data)));
+            covered.extend(newer_data(&request.command).map(|data| (carrier, data)));
             if let Some(command) = prepare(request.command) {
                 assert_eq!(newer_data(&command).next(), None, "{command:?}");
             }
@@ -30,7 +30,7 @@ fn downgrade_random_commands_leaves_no_newer_data() {
 
     let in_specs = ["submit", "edit", "schedule", "leases"].map(|verb| [(verb, NEWER_DATA[2]), (verb, NEWER_DATA[3])]);
     let in_calls = [("claim", NEWER_DATA[0]), ("leases", NEWER_DATA[0]), ("leases", NEWER_DATA[1])];
-    assert_eq!(seen, in_specs.into_iter().flatten().chain(in_calls).collect());
+    assert_eq!(covered, in_specs.into_iter().flatten().chain(in_calls).collect());
 }
 
 #[test]

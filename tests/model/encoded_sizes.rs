@@ -32,7 +32,7 @@ fn refused(answer: &CommandResponse) -> usize {
     results.iter().filter(|result| result.is_err()).count()
 }
 
-const MOST: usize = limits::JOBS_PER_REQUEST_MAX;
+const JOBS_MAX: usize = limits::JOBS_PER_REQUEST_MAX;
 
 fn long_name(at: usize) -> Box<str> {
     format!("{at:0>width$}", width = limits::NAME_BYTES_MAX).into()
@@ -42,13 +42,13 @@ fn long_name(at: usize) -> Box<str> {
 fn cycles(size: usize) -> Vec<Spec> {
     let next = |at: usize| at / size * size + (at + 1) % size;
     let job = |at: usize| Spec { batch_name: Some(long_name(at)), ..after(JobRef::Named(long_name(next(at)))) };
-    (0..MOST).map(job).collect()
+    (0..JOBS_MAX).map(job).collect()
 }
 
 #[test]
 fn submit_dependency_cycles_returns_bounded_response() {
-    for size in [2, 10, MOST] {
-        assert_eq!(submit(&mut Replica::new(), cycles(size)), MOST);
+    for size in [2, 10, JOBS_MAX] {
+        assert_eq!(submit(&mut Replica::new(), cycles(size)), JOBS_MAX);
     }
 }
 
@@ -71,11 +71,11 @@ fn submit_outside_token_scope_returns_bounded_response() {
     assert_eq!(core.send(request(Command::Token(create))), CommandResponse::Done);
     assert_eq!(core.send(request(Command::AuthMode(AuthMode::Require))), CommandResponse::Done);
 
-    let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec())); MOST], atomic: false };
+    let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec())); JOBS_MAX], atomic: false };
     let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
     let answer = core.send(CommandRequest { key, ..request(Command::As(TOKEN.into(), Box::new(submit))) });
 
-    assert_eq!(refused(&answer), MOST);
+    assert_eq!(refused(&answer), JOBS_MAX);
 }
 
 /// Creates a running job with the maximum number of reasons.
@@ -93,7 +93,7 @@ fn with_many_reasons() -> Replica {
 }
 
 fn finish(core: &mut Replica, keeps: bool) {
-    let jobs = vec![Ok(Arc::new(spec())); MOST];
+    let jobs = vec![Ok(Arc::new(spec())); JOBS_MAX];
     let result = Some(Json("1".into()));
     let action = LeaseAction::Success { result, jobs, atomic_children: false, report: Box::default() };
     let action = if keeps { action.keeping_jobs() } else { action };
@@ -113,7 +113,7 @@ fn finish_with_maximum_reasons_defers_and_submits_children() {
     finish(&mut core, true);
     core.send(request(Command::Drain { drained: false, reason: None }));
     // The child jobs are deferred while the queue accepts no jobs.
-    for (max, submitted) in [(0, 0), (1_000_000, MOST)] {
+    for (max, submitted) in [(0, 0), (1_000_000, JOBS_MAX)] {
         core.send(request(Command::Policy(PolicyChange { live_jobs_max: Some(max), ..PolicyChange::default() })));
         core.send(request(Command::Tick { hold_wall: false }));
         assert_eq!(core.state.jobs_after(JobId(1)).count(), submitted);

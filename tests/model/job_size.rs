@@ -37,7 +37,7 @@ fn job(log: &Log) -> &Job {
 /// Claims and starts the job, and applies this action.
 fn run(log: &mut Log, action: LeaseAction) -> CommandResponse {
     log.run(Command::Claim(claim(true)));
-    let lease = job(log).held().expect("nothing keeps the job from running").1.id;
+    let lease = job(log).leased_op().expect("nothing keeps the job from running").1.id;
     log.call(1, lease.0, action)
 }
 

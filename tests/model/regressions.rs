@@ -117,8 +117,8 @@ fn finish_with_atomic_children_while_queue_closed_is_rejected() {
 fn submit_depending_on_duplicate_of_rejected_job_is_rejected() {
     let mut log = Log::new();
     let unique = |spec| Spec { unique: Some("u".into()), ..spec };
-    let wrong = Spec { queue: "-".into(), ..spec() };
-    let batch = vec![wrong, unique(after(JobRef::Back(1))), unique(spec()), after(JobRef::Back(1)), spec()];
+    let invalid_spec = Spec { queue: "-".into(), ..spec() };
+    let batch = vec![invalid_spec, unique(after(JobRef::Back(1))), unique(spec()), after(JobRef::Back(1)), spec()];
     let CommandResponse::Submitted(results) = log.submit(batch) else { panic!("submissions are answered") };
     assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, false, false, true]);
 }

@@ -28,7 +28,7 @@ const OLDEST: u32 = 4;
 
 #[test]
 fn apply_with_random_tokens_preserves_invariants() {
-    let mut seen = BTreeMap::new();
+    let mut coverage = BTreeMap::new();
     for seed in 0..SEEDS {
         let level = FeatureLevel(OLDEST + seed as u32 % (FeatureLevel::NEWEST.0 - OLDEST + 1));
         let mut run = RandomRun::at(level);
@@ -36,15 +36,15 @@ fn apply_with_random_tokens_preserves_invariants() {
         for steps in seeded_log(seed, ENTRIES).chunks(BRANCH) {
             let mut branch = Branch::of(&run.replica, &mut random);
             for log_step in steps.iter().flat_map(|step| run.step(step)) {
-                branch.apply(log_step.entry, &mut random, &mut seen);
+                branch.apply(log_step.entry, &mut random, &mut coverage);
             }
         }
     }
 
     for outcome in ["ok", "not_found", "forbidden"] {
         for verb in ["cancel", "kick", "bury", "priority", "archive", "delete", "edit", "leases", "claim"] {
-            let times = seen.get(&(verb, outcome)).copied().unwrap_or_default();
-            assert!(times > 0, "{verb} was never answered {outcome}: {seen:?}");
+            let times = coverage.get(&(verb, outcome)).copied().unwrap_or_default();
+            assert!(times > 0, "{verb} was never answered {outcome}: {coverage:?}");
         }
     }
 }
@@ -68,7 +68,7 @@ impl Branch {
         Self(replica)
     }
 
-    fn apply(&mut self, mut entry: QueueEntry, random: &mut StdRng, seen: &mut Seen) {
+    fn apply(&mut self, mut entry: QueueEntry, random: &mut StdRng, coverage: &mut Coverage) {
         for request in &mut entry.requests {
             if !matches!(request.command, Command::Tick { .. }) && random.random_bool(0.9) {
                 let command = std::mem::replace(&mut request.command, Command::Tick { hold_wall: true });
@@ -82,7 +82,7 @@ impl Branch {
         self.0.reload();
         for (request, answer) in entry.requests.iter().zip(&answers) {
             if let Command::As(_, command) = &request.command {
-                note(seen, command, answer);
+                note(coverage, command, answer);
             }
         }
     }
@@ -145,9 +145,9 @@ fn create(number: usize, now: WallMs, random: &mut StdRng) -> Command {
     Command::Token(TokenChange::Create { id: id(number), token: Box::new(token) })
 }
 
-type Seen = BTreeMap<(&'static str, &'static str), u32>;
+type Coverage = BTreeMap<(&'static str, &'static str), u32>;
 
-fn note(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
+fn note(coverage: &mut Coverage, command: &Command, answer: &CommandResponse) {
     let verb = match command {
         Command::Cancel { .. } => "cancel",
         Command::Kick { .. } => "kick",
@@ -169,5 +169,5 @@ fn note(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
         CommandResponse::Refused(refusal) => vec![refusal.code()],
         _ => return,
     };
-    codes.into_iter().for_each(|code| *seen.entry((verb, code)).or_default() += 1);
+    codes.into_iter().for_each(|code| *coverage.entry((verb, code)).or_default() += 1);
 }

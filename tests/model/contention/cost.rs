@@ -47,7 +47,7 @@ fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
     let task = || Task::new("q", 1).limit("conn").limit("api");
     let is_wanted = |number: usize| number >= jobs() - 100;
     let baseline = cost(|_| task().spec);
-    let many = [
+    let costs = [
         cost(|number| task().tenant(&number.to_string()).spec),
         cost(|number| task().tenant(&number.to_string()).limit(&format!("own-{number}")).spec),
         cost(|number| if is_wanted(number) { task() } else { Task::new("q", 1).kind(&number.to_string()).tenant("b") }.spec),
@@ -59,7 +59,7 @@ fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
             }
         }),
     ];
-    eprintln!("one: {baseline:?}, many: {many:?}");
+    eprintln!("one: {baseline:?}, many: {costs:?}");
     // A scan of all classes would cost more than a hundred times as much.
-    assert!(many.iter().all(|many| *many < baseline * 5), "{baseline:?} grew to {many:?}");
+    assert!(costs.iter().all(|cost| *cost < baseline * 5), "{baseline:?} grew to {costs:?}");
 }

@@ -31,10 +31,10 @@ pub fn check(entry: &QueueEntry, applied: &ApplyResult, changes: &RowChanges) ->
 fn is_read_again<T: Serialize + DeserializeOwned + PartialEq>(
     format: Format,
     value: &T,
-    most: usize,
+    bytes_max: usize,
 ) -> Result<(), String> {
     let bytes = codec::encode(format, value);
-    if bytes.len() > most {
+    if bytes.len() > bytes_max {
         return Err(format!("the {} has {} bytes", format.name, bytes.len()));
     }
     match codec::decode::<T>(format, &bytes) {

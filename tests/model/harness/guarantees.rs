@@ -276,13 +276,13 @@ impl Guarantees {
     }
 
     fn p3_one_lease_per_op(&self, live: &BTreeMap<JobId, &Job>) -> Verdict {
-        let mut seen = BTreeSet::new();
+        let mut distinct = BTreeSet::new();
         for job in live.values() {
             let leases: Vec<LeaseId> = leases(job).map(|lease| lease.id).collect();
             if leases.len() > 1 {
                 return Err(format!("P3: job {} has several leases: {leases:?}", job.id));
             }
-            if let Some(twice) = leases.iter().find(|lease| !seen.insert(**lease)) {
+            if let Some(twice) = leases.iter().find(|lease| !distinct.insert(**lease)) {
                 return Err(format!("P3: lease {twice} is on two jobs"));
             }
         }

@@ -92,15 +92,15 @@ fn load(level: FeatureLevel, rows: &MemoryRows) -> State {
     state
 }
 
-fn same(seed: u64, which: &str, once: &Outcome, other: &Outcome) {
+fn same(seed: u64, variant: &str, once: &Outcome, other: &Outcome) {
     let differs = once.answers.iter().zip(&other.answers).position(|(one, two)| one != two);
-    assert_eq!(differs, None, "seed {seed}, {which}: this entry was answered differently");
+    assert_eq!(differs, None, "seed {seed}, {variant}: this entry was answered differently");
     let differs = once.effects.iter().zip(&other.effects).position(|(one, two)| one != two);
-    assert_eq!(differs, None, "seed {seed}, {which}: this entry gave something else");
+    assert_eq!(differs, None, "seed {seed}, {variant}: this entry gave something else");
     let differs = once.costs.iter().zip(&other.costs).position(|(one, two)| one != two);
-    assert_eq!(differs, None, "seed {seed}, {which}: this entry was charged differently");
+    assert_eq!(differs, None, "seed {seed}, {variant}: this entry was charged differently");
     for (key, row) in &once.rows {
-        assert!(Some(row) == other.rows.get(key), "seed {seed}, {which}: row {key:?} differs");
+        assert!(Some(row) == other.rows.get(key), "seed {seed}, {variant}: row {key:?} differs");
     }
-    assert_eq!(once.rows.len(), other.rows.len(), "seed {seed}, {which}: there are more rows than should be");
+    assert_eq!(once.rows.len(), other.rows.len(), "seed {seed}, {variant}: there are more rows than should be");
 }

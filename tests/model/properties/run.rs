@@ -121,7 +121,8 @@ impl Run {
         let end = self.replica.now() + ms;
         for _ in 0..TICKS_MAX {
             let Some(at) = self.replica.next_tick().filter(|at| *at <= end) else {
-                return self.replica.set_time(end);
+                self.replica.set_time(end);
+                return;
             };
             self.replica.set_time(at);
             self.send_as_node(Command::Tick { hold_wall: false });

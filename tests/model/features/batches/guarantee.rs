@@ -27,7 +27,7 @@ const STEPS: usize = 400;
 
 /// A member or a descendant, or a callback.
 #[derive(Clone, Copy)]
-struct Tracked {
+struct TrackedJob {
     user: usize,
     /// The number of the user's batch.
     batch: usize,
@@ -39,7 +39,7 @@ struct Tracked {
     is_abandoned: bool,
 }
 
-impl Tracked {
+impl TrackedJob {
     fn new(user: usize, batch: usize, rank: JobId, status: Status) -> Self {
         Self { user, batch, rank, status, parent: None, is_abandoned: false }
     }
@@ -50,8 +50,8 @@ struct Run {
     users: [Client; 2],
     random: StdRng,
     /// The jobs that nothing has superseded.
-    jobs: BTreeMap<JobId, Tracked>,
-    callbacks: BTreeMap<JobId, Tracked>,
+    jobs: BTreeMap<JobId, TrackedJob>,
+    callbacks: BTreeMap<JobId, TrackedJob>,
     /// For each user, the number of the current batch, and whether that batch may have ended.
     batches: [(usize, bool); 2],
     succeeded_callbacks: usize,
@@ -111,7 +111,7 @@ impl Run {
         }
     }
 
-    fn choose(&mut self, is_match: impl Fn(&Tracked) -> bool) -> Option<JobId> {
+    fn choose(&mut self, is_match: impl Fn(&TrackedJob) -> bool) -> Option<JobId> {
         let matching = self.jobs.iter().filter(|(_, job)| is_match(job) && !job.is_abandoned);
         let ids: Vec<JobId> = matching.map(|(id, _)| *id).filter(|id| self.replica.spec(*id).is_some()).collect();
         (!ids.is_empty()).then(|| pick(&mut self.random, &ids))
@@ -136,12 +136,12 @@ impl Run {
         let mut spec = member();
         spec.policy.on_failure = pick(&mut self.random, &[FailureRule::Bury, FailureRule::Error]);
         let id = submit(&mut self.replica, &self.users[user], spec);
-        self.jobs.insert(id, Tracked::new(user, batch, id, Status::Queued));
+        self.jobs.insert(id, TrackedJob::new(user, batch, id, Status::Queued));
     }
 
     fn submit_callback(&mut self, user: usize) {
         let id = submit(&mut self.replica, &self.users[user], callback(Status::Success));
-        self.callbacks.insert(id, Tracked::new(user, self.batches[user].0, id, Status::Blocked));
+        self.callbacks.insert(id, TrackedJob::new(user, self.batches[user].0, id, Status::Blocked));
     }
 
     fn submit_for(&mut self, other: JobId, origin: Origin) {
@@ -151,7 +151,7 @@ impl Run {
         let id =
             submit(&mut self.replica, &self.users[tracked.user], Spec { origin: Some(origin), groups, ..member() });
         let parent = if origin == Origin::Rerun(other) { tracked.parent } else { Some(other) };
-        self.jobs.insert(id, Tracked { status: Status::Queued, parent, ..tracked });
+        self.jobs.insert(id, TrackedJob { status: Status::Queued, parent, ..tracked });
     }
 
     fn succeed(&mut self, id: JobId) {
@@ -160,7 +160,7 @@ impl Run {
         let has_child = child.is_some();
         self.replica.call(id, success_with(child.into_iter().collect()));
         if has_child {
-            let child = Tracked { status: Status::Queued, parent: Some(id), ..self.jobs[&id] };
+            let child = TrackedJob { status: Status::Queued, parent: Some(id), ..self.jobs[&id] };
             self.jobs.insert(self.replica.last_job(), child);
         }
     }
@@ -198,7 +198,7 @@ impl Run {
             self.batches[callback.user].1 = true;
             let mut earlier = self.jobs.iter().filter(|(_, job)| job.user == callback.user && job.rank < id);
             if self.replica.status(id) == Status::Canceled {
-                let is_failure = |job: &Tracked| matches!(job.status, Status::Error | Status::Canceled);
+                let is_failure = |job: &TrackedJob| matches!(job.status, Status::Error | Status::Canceled);
                 assert!(earlier.any(|(_, job)| is_failure(job)), "callback {id} was canceled without a failure");
                 continue;
             }

@@ -63,55 +63,55 @@ fn plain_refusal(refusal: Refusal) -> Refusal {
 
 /// Compares every job, field by field. The error describes the first difference.
 pub fn same_jobs(model: &Model, store: &MemoryRows) -> Result<(), String> {
-    let mut theirs: BTreeMap<JobId, (Place, Cow<'_, job::Job>)> = BTreeMap::new();
+    let mut in_core: BTreeMap<JobId, (Place, Cow<'_, job::Job>)> = BTreeMap::new();
     for (place, job) in stored_jobs(store) {
         let id = job.id;
-        if let Some((other, _)) = theirs.insert(id, (place, job)) {
+        if let Some((other, _)) = in_core.insert(id, (place, job)) {
             return Err(format!("job {id} stands in two places: {other:?} and {place:?}"));
         }
     }
-    for mine in model.jobs.values() {
-        let (place, theirs) =
-            theirs.remove(&mine.id).ok_or_else(|| format!("job {} is gone from the core", mine.id))?;
-        same_job(mine, place, &theirs).map_err(|difference| format!("job {}: {difference}", mine.id))?;
+    for in_model in model.jobs.values() {
+        let (place, in_core) =
+            in_core.remove(&in_model.id).ok_or_else(|| format!("job {} is gone from the core", in_model.id))?;
+        same_job(in_model, place, &in_core).map_err(|difference| format!("job {}: {difference}", in_model.id))?;
     }
-    match theirs.keys().next() {
+    match in_core.keys().next() {
         Some(id) => Err(format!("job {id} is in the core and should not be")),
         None => Ok(()),
     }
 }
 
-fn same_job(mine: &Job, place: Place, theirs: &job::Job) -> Result<(), String> {
-    same("status", &mine.status(), &theirs.status())?;
-    same("place", &place_of(mine), &place)?;
-    same("archived", &mine.archived, &theirs.archived)?;
-    same("number of ops", &mine.ops.len(), &theirs.ops.len())?;
-    for (number, (mine, theirs)) in mine.ops.iter().zip(&theirs.ops).enumerate() {
-        same_op(mine, theirs).map_err(|difference| format!("op {number}: {difference}"))?;
+fn same_job(in_model: &Job, place: Place, in_core: &job::Job) -> Result<(), String> {
+    same("status", &in_model.status(), &in_core.status())?;
+    same("place", &place_of(in_model), &place)?;
+    same("archived", &in_model.archived, &in_core.archived)?;
+    same("number of ops", &in_model.ops.len(), &in_core.ops.len())?;
+    for (number, (in_model, in_core)) in in_model.ops.iter().zip(&in_core.ops).enumerate() {
+        same_op(in_model, in_core).map_err(|difference| format!("op {number}: {difference}"))?;
     }
 
-    same("start time", &mine.wait.start, &theirs.wait.not_before)?;
-    same("suspension", &mine.wait.suspension, &theirs.wait.suspension)?;
-    same("blocked", &(mine.status() == Status::Blocked), &theirs.wait.blocked)?;
-    same("placement", &mine.wait.placement, theirs.wait.placement())?;
-    same("start deadline", &mine.expires_at(), &theirs.expires_at())?;
-    same("successor", &mine.replaced_by, &theirs.extras().replaced_by)?;
+    same("start time", &in_model.wait.start, &in_core.wait.not_before)?;
+    same("suspension", &in_model.wait.suspension, &in_core.wait.suspension)?;
+    same("blocked", &(in_model.status() == Status::Blocked), &in_core.wait.blocked)?;
+    same("placement", &in_model.wait.placement, in_core.wait.placement())?;
+    same("start deadline", &in_model.expires_at(), &in_core.expires_at())?;
+    same("successor", &in_model.replaced_by, &in_core.extras().replaced_by)?;
     same(
         "raised needs",
-        &(mine.raised.ram_mb, mine.raised.time_s),
-        &(theirs.shape.ram_floor_mb, theirs.shape.time_floor_s),
+        &(in_model.raised.ram_mb, in_model.raised.time_s),
+        &(in_core.shape.ram_floor_mb, in_core.shape.time_floor_s),
     )?;
 
-    same("version", &mine.version, &theirs.version)?;
-    same("received_at", &mine.received_at, &theirs.received_at)?;
-    same("changed_at", &mine.changed_at, &theirs.changed_at)?;
-    same("ended_at", &mine.ended_at, &theirs.ended_at.time())?;
-    same("started_at", &mine.started_at, &theirs.started_at.time())?;
+    same("version", &in_model.version, &in_core.version)?;
+    same("received_at", &in_model.received_at, &in_core.received_at)?;
+    same("changed_at", &in_model.changed_at, &in_core.changed_at)?;
+    same("ended_at", &in_model.ended_at, &in_core.ended_at.time())?;
+    same("started_at", &in_model.started_at, &in_core.started_at.time())?;
 
-    let more = theirs.extras.as_deref().cloned().unwrap_or_default();
-    same("log lines", &(mine.log.len() as u64, mine.log_dropped as u64), &(more.log_serial, more.log_dropped))?;
-    let mine = [mine.spec.bytes(), mine.output_bytes(), mine.log_bytes()].map(|bytes| bytes as u32);
-    same("weight of spec, outputs and log", &mine, &[theirs.spec_bytes, more.output_bytes, more.log_bytes])
+    let more = in_core.extras.as_deref().cloned().unwrap_or_default();
+    same("log lines", &(in_model.log.len() as u64, in_model.log_dropped as u64), &(more.log_serial, more.log_dropped))?;
+    let in_model = [in_model.spec.bytes(), in_model.output_bytes(), in_model.log_bytes()].map(|bytes| bytes as u32);
+    same("weight of spec, outputs and log", &in_model, &[in_core.spec_bytes, more.output_bytes, more.log_bytes])
 }
 
 fn place_of(job: &Job) -> Place {
@@ -122,18 +122,18 @@ fn place_of(job: &Job) -> Place {
     }
 }
 
-fn same_op(mine: &Op, theirs: &job::Op) -> Result<(), String> {
-    let runs = theirs.runs.as_deref().cloned().unwrap_or_default();
-    same("status", &mine.status, &status_of(&theirs.status))?;
-    same("priority", &mine.priority, &theirs.priority)?;
-    same("attempts", &mine.attempts, &runs.attempts)?;
-    same("lost", &mine.lost, &runs.lost)?;
-    same("retries used", &mine.retries_used, &runs.retries_used)?;
-    same("failures to start", &mine.start_failures, &runs.start_failures)?;
-    same("what it left behind", &(mine.history.len() as u32), &runs.recorded)?;
-    same("last lease", &mine.last, &runs.last.as_ref().map(|last| (last.lease, last.ended_by)))?;
-    let theirs = [runs.reserved_at, runs.exec_at, runs.ended_at].map(raftq_types::ids::OptionalWallMs::time);
-    same("reserved, started, ended", &[mine.reserved_at, mine.exec_at, mine.lease_ended_at], &theirs)
+fn same_op(in_model: &Op, in_core: &job::Op) -> Result<(), String> {
+    let runs = in_core.runs.as_deref().cloned().unwrap_or_default();
+    same("status", &in_model.status, &status_of(&in_core.status))?;
+    same("priority", &in_model.priority, &in_core.priority)?;
+    same("attempts", &in_model.attempts, &runs.attempts)?;
+    same("lost", &in_model.lost, &runs.lost)?;
+    same("retries used", &in_model.retries_used, &runs.retries_used)?;
+    same("failures to start", &in_model.start_failures, &runs.start_failures)?;
+    same("what it left behind", &(in_model.history.len() as u32), &runs.recorded)?;
+    same("last lease", &in_model.last, &runs.last.as_ref().map(|last| (last.lease, last.ended_by)))?;
+    let in_core = [runs.reserved_at, runs.exec_at, runs.ended_at].map(raftq_types::ids::OptionalWallMs::time);
+    same("reserved, started, ended", &[in_model.reserved_at, in_model.exec_at, in_model.lease_ended_at], &in_core)
 }
 
 fn status_of(status: &job::OpStatus) -> OpStatus {
@@ -169,31 +169,31 @@ fn lease_of(lease: &job::Lease) -> Lease {
 /// Compares the stop requests of every worker that holds a job.
 pub fn same_stop_requests(model: &Model, core: &State) -> Result<(), String> {
     let mut by_worker: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-    for (job, (_, lease)) in model.jobs.values().filter_map(|job| Some((job, job.held()?))) {
+    for (job, (_, lease)) in model.jobs.values().filter_map(|job| Some((job, job.leased_op()?))) {
         by_worker
             .entry(&lease.worker)
             .or_default()
             .extend(model.stop_request(job).map(|request| (job.id, lease.id, request)));
     }
-    by_worker.into_iter().try_for_each(|(worker, mine)| {
-        let mut theirs = core.stop_requests(worker, None);
-        theirs.sort_by_key(|(id, ..)| *id);
-        same("stop requests", &mine, &theirs)
+    by_worker.into_iter().try_for_each(|(worker, in_model)| {
+        let mut in_core = core.stop_requests(worker, None);
+        in_core.sort_by_key(|(id, ..)| *id);
+        same("stop requests", &in_model, &in_core)
     })
 }
 
 /// Replaces the model's ranges with the core's values, if they are in range.
 pub fn adopt_jitter(model: &mut Model, core: &State) {
     for job in model.jobs.values_mut() {
-        if let Some(theirs) = core.job(job.id) {
-            job.wait.adopt_jitter(&theirs.wait);
+        if let Some(in_core) = core.job(job.id) {
+            job.wait.adopt_jitter(&in_core.wait);
         }
     }
 }
 
-pub fn same<T: PartialEq + std::fmt::Debug>(what: &str, mine: &T, theirs: &T) -> Result<(), String> {
-    if mine == theirs {
+pub fn same<T: PartialEq + std::fmt::Debug>(subject: &str, in_model: &T, in_core: &T) -> Result<(), String> {
+    if in_model == in_core {
         return Ok(());
     }
-    Err(format!("{what}: the model says {mine:?}, the core {theirs:?}"))
+    Err(format!("{subject}: the model says {in_model:?}, the core {in_core:?}"))
 }

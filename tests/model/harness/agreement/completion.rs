@@ -71,7 +71,7 @@ impl Pair {
                 report: Box::<FinishReport>::default(),
             },
         };
-        let leased = self.model.jobs.values().filter_map(|job| job.held().map(|(_, lease)| (job.id, lease.id)));
+        let leased = self.model.jobs.values().filter_map(|job| job.leased_op().map(|(_, lease)| (job.id, lease.id)));
         Command::Leases { items: leased.map(item).collect(), claim: None }
     }
 

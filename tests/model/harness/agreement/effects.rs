@@ -12,7 +12,7 @@ use super::compare::same;
 use crate::harness::reference::{Effects, Model};
 
 /// The effects of one entry, sorted by kind.
-struct Reported<'a> {
+struct ReportedEffects<'a> {
     /// The status of each job after the effects that were read so far.
     statuses: BTreeMap<JobId, Status>,
     posted: Vec<JobId>,
@@ -46,8 +46,8 @@ pub fn same_effects(model: &Model, effects: &[Effect]) -> Result<(), String> {
     new_work_wakes_claims(model, &reported.ready)
 }
 
-fn read<'a>(expected: &Effects, effects: &'a [Effect]) -> Result<Reported<'a>, String> {
-    let mut reported = Reported {
+fn read<'a>(expected: &Effects, effects: &'a [Effect]) -> Result<ReportedEffects<'a>, String> {
+    let mut reported = ReportedEffects {
         statuses: expected.statuses.clone(),
         posted: Vec::new(),
         news: BTreeSet::new(),
@@ -66,7 +66,7 @@ fn read<'a>(expected: &Effects, effects: &'a [Effect]) -> Result<Reported<'a>, S
     Ok(reported)
 }
 
-impl<'a> Reported<'a> {
+impl<'a> ReportedEffects<'a> {
     fn take(&mut self, effect: &'a Effect) -> Result<(), String> {
         match effect {
             Effect::Posted { job, .. } => {

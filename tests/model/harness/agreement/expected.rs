@@ -47,8 +47,8 @@ pub fn expected(model: &Model) -> Expected<'_> {
     }
     for (id, status) in &model.ended {
         let is_needed = model.waits_for(*id, &[]).is_some();
-        let mine = if is_needed { ExpectedRow::Exactly(Row::Status(*status)) } else { ExpectedRow::Optional };
-        rows.insert(RowKey::Waking(*id), mine);
+        let in_model = if is_needed { ExpectedRow::Exactly(Row::Status(*status)) } else { ExpectedRow::Optional };
+        rows.insert(RowKey::Waking(*id), in_model);
     }
     for (queue, ends) in &model.totals {
         rows.insert(RowKey::QueueEnds(queue.clone()), ExpectedRow::Exactly(Row::Ends(as_ends(ends))));
@@ -147,7 +147,7 @@ fn expect_ends(rows: &mut Expected<'_>, model: &Model) {
         let span = job.id.0 / SPAN;
         let bit = 1 << (job.id.0 % SPAN);
         let by_end = if job.archived { RowKey::ArchivedAt(end, span) } else { RowKey::EndedAt(end, span) };
-        if !model.inputs.spared.contains(&job.id) {
+        if !model.inputs.exempt_from_deletion.contains(&job.id) {
             *ended.entry(by_end).or_default() |= bit;
         }
 
@@ -307,7 +307,7 @@ fn counters(model: &Model) -> Counters {
     }
 }
 
-pub fn as_ends(of: &BTreeMap<Status, u64>) -> Ends {
-    let count = |status| of.get(&status).copied().unwrap_or_default();
+pub fn as_ends(counts: &BTreeMap<Status, u64>) -> Ends {
+    let count = |status| counts.get(&status).copied().unwrap_or_default();
     Ends { success: count(Status::Success), error: count(Status::Error), canceled: count(Status::Canceled) }
 }

@@ -69,11 +69,11 @@ impl Pair {
             self.restore(restore_point).map_err(|error| self.with_trace(&error))?;
         }
         let before = self.model.clone();
-        let (requests, mine) = self.requests(seed);
+        let (requests, in_model) = self.requests(seed);
         let clocks = self.model.now;
         let leader_term = self.model.leader_term;
         let entry = QueueEntry { clocks, leader_term, requests };
-        self.compare(&entry, before, mine)?;
+        self.compare(&entry, before, in_model)?;
         Ok(LogStep { level: FeatureLevel::NEWEST, restore_point, entry })
     }
 
@@ -124,8 +124,8 @@ impl Pair {
         self.agree().map_err(|error| self.with_trace(&error))
     }
 
-    fn with_trace(&self, what: &str) -> String {
-        format!("{what}\n\n{}\n", self.trace.join("\n"))
+    fn with_trace(&self, difference: &str) -> String {
+        format!("{difference}\n\n{}\n", self.trace.join("\n"))
     }
 
     /// Checks that a restart would load the current state.
@@ -139,15 +139,15 @@ impl Pair {
     pub fn apply(&mut self, entry: &QueueEntry) -> Result<ApplyResult, String> {
         self.index = Index(self.index.0 + 1);
         let before = self.model.clone();
-        let mine = self.model.apply(self.index, entry);
-        self.compare(entry, before, mine)
+        let in_model = self.model.apply(self.index, entry);
+        self.compare(entry, before, in_model)
     }
 
     fn compare(
         &mut self,
         entry: &QueueEntry,
         before: Model,
-        mut mine: Vec<CommandResponse>,
+        mut in_model: Vec<CommandResponse>,
     ) -> Result<ApplyResult, String> {
         let applied = self.apply_to_core(entry).map_err(|error| self.with_trace(&error))?;
 
@@ -156,10 +156,10 @@ impl Pair {
         if !repairs.is_empty() {
             self.model = before;
             self.model.inputs.repairs = repairs;
-            mine = self.model.apply(self.index, entry);
+            in_model = self.model.apply(self.index, entry);
         }
 
-        self.differ(entry, &mine, &applied).map_err(|error| self.with_trace(&error))?;
+        self.differ(entry, &in_model, &applied).map_err(|error| self.with_trace(&error))?;
         Ok(applied)
     }
 
@@ -172,8 +172,8 @@ impl Pair {
         };
 
         let keyed = self.model.jobs.values().filter(|job| job.spec.unique.is_some());
-        let places = keyed.filter_map(|job| Some((job.id, successor_of(job.id)?)));
-        places.filter(|(old, new)| self.model.inputs.places.get(old) != Some(new)).collect()
+        let successors = keyed.filter_map(|job| Some((job.id, successor_of(job.id)?)));
+        successors.filter(|(old, new)| self.model.inputs.successors.get(old) != Some(new)).collect()
     }
 
     /// Turns a panic of the core into an error, so that the trace is printed.
@@ -219,15 +219,20 @@ impl Pair {
         Ok(())
     }
 
-    fn differ(&mut self, entry: &QueueEntry, mine: &[CommandResponse], applied: &ApplyResult) -> Result<(), String> {
-        if applied.answers.len() != mine.len() {
-            return Err(format!("{} answers to {} requests", applied.answers.len(), mine.len()));
+    fn differ(
+        &mut self,
+        entry: &QueueEntry,
+        in_model: &[CommandResponse],
+        applied: &ApplyResult,
+    ) -> Result<(), String> {
+        if applied.answers.len() != in_model.len() {
+            return Err(format!("{} answers to {} requests", applied.answers.len(), in_model.len()));
         }
-        for (number, (mine, theirs)) in mine.iter().zip(&applied.answers).enumerate() {
-            let mine = plain(mine);
-            let theirs = plain(theirs);
-            if mine != theirs {
-                return Err(format!("answer {number}: the model says {mine:?}, the core {theirs:?}"));
+        for (number, (in_model, in_core)) in in_model.iter().zip(&applied.answers).enumerate() {
+            let in_model = plain(in_model);
+            let in_core = plain(in_core);
+            if in_model != in_core {
+                return Err(format!("answer {number}: the model says {in_model:?}, the core {in_core:?}"));
             }
         }
         self.agree()?;
@@ -244,8 +249,8 @@ fn describe(request: &CommandRequest) -> String {
 /// Truncates a string, because a megabyte of output makes a failure hard to read.
 pub fn short(text: &str) -> String {
     const ENDS: usize = 2_000;
-    let mut places = text.char_indices().map(|(at, _)| at);
-    match (places.nth(ENDS), places.nth_back(ENDS)) {
+    let mut offsets = text.char_indices().map(|(at, _)| at);
+    match (offsets.nth(ENDS), offsets.nth_back(ENDS)) {
         (Some(head), Some(tail)) => format!("{} ... {} bytes ... {}", &text[..head], tail - head, &text[tail..]),
         _ => text.to_owned(),
     }

@@ -18,7 +18,7 @@ use super::{
     compare::{plain, same},
     expected::expected,
 };
-use crate::harness::reference::{Model, Name, USE_STEP_MS};
+use crate::harness::reference::{IdempotencyName, Model, USE_STEP_MS};
 
 /// The exclusive bound on how far the number in a name's row can lag behind the highest number, if the row is marked as
 /// lagging.
@@ -39,7 +39,7 @@ pub enum ExpectedRow<'a> {
     Attempt(&'a Attempt),
     Log(&'a LogLine),
     Reason(&'a Reason),
-    Name(&'a Name),
+    Name(&'a IdempotencyName),
     Answer(u64, u128, &'a CommandResponse),
 }
 
@@ -50,19 +50,20 @@ pub fn same_rows(model: &Model, store: &MemoryRows) -> Result<(), String> {
     same("the rows of single names", &(2 * model.keys.values().filter(|name| name.is_single).count()), &singles.len())?;
     for (key, row) in others.chain(singles.iter().map(|(key, row)| (key, row))) {
         match expected.remove(key) {
-            Some(mine) => mine.allows(row).map_err(|what| format!("row {key:?}: {what}"))?,
+            Some(in_model) => in_model.allows(row).map_err(|difference| format!("row {key:?}: {difference}"))?,
             None if may_be_left(model, key, row) => {}
             None => return Err(format!("row {key:?} should not be: {row:?}")),
         }
     }
-    let missing = expected.iter().find(|(key, mine)| !mine.may_be_absent(key));
+    let missing = expected.iter().find(|(key, in_model)| !in_model.may_be_absent(key));
     missing.map_or(Ok(()), |(key, _)| Err(format!("row {key:?} is missing")))
 }
 
 /// Converts the row of a single-use idempotency name to the two rows of a regular name.
 fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
     let (RowKey::SingleKey(step, _), Row::SingleKey(single)) = (key, row) else { return None };
-    let (principal, name) = (single.principal.clone(), single.name.clone());
+    let principal = single.principal.clone();
+    let name = single.name.clone();
     let used = ClusterMs(u64::from(*step) * USE_STEP_MS);
     Some([
         (RowKey::KeyName(principal.clone(), name.clone()), Row::KeyName(KeyNameRecord { highest: 0, used })),
@@ -119,29 +120,29 @@ impl ExpectedRow<'_> {
         match (self, row) {
             (ExpectedRow::Present | ExpectedRow::Optional, _) => Ok(()),
             // The core stores the wait for a predecessor after the dependencies of all ops.
-            (ExpectedRow::Exactly(Row::Dependencies(mine)), Row::Dependencies(theirs)) => {
-                let mut by_op = theirs.clone();
+            (ExpectedRow::Exactly(Row::Dependencies(in_model)), Row::Dependencies(in_core)) => {
+                let mut by_op = in_core.clone();
                 by_op.sort_by_key(|dependency| dependency.op);
-                same("it", mine, &by_op)
+                same("it", in_model, &by_op)
             }
-            (ExpectedRow::Exactly(mine) | ExpectedRow::Unless(mine), theirs) => same("it", mine, theirs),
-            (ExpectedRow::Spec(mine), Row::Born(theirs, _)) => same("it", *mine, theirs),
-            (ExpectedRow::Attempt(mine), Row::Attempt(theirs)) => same("it", *mine, theirs),
-            (ExpectedRow::Log(mine), Row::Log(theirs)) => same("it", *mine, theirs),
-            (ExpectedRow::Reason(mine), Row::Reason(theirs)) => same("it", *mine, theirs),
-            (ExpectedRow::Result(mine), Row::Result(theirs)) => same_result(mine, theirs),
-            (ExpectedRow::Name(mine), Row::KeyName(KeyNameRecord { highest, used })) => {
-                same("it", &(mine.highest, mine.used), &(*highest, *used))
+            (ExpectedRow::Exactly(in_model) | ExpectedRow::Unless(in_model), in_core) => same("it", in_model, in_core),
+            (ExpectedRow::Spec(in_model), Row::Born(in_core, _)) => same("it", *in_model, in_core),
+            (ExpectedRow::Attempt(in_model), Row::Attempt(in_core)) => same("it", *in_model, in_core),
+            (ExpectedRow::Log(in_model), Row::Log(in_core)) => same("it", *in_model, in_core),
+            (ExpectedRow::Reason(in_model), Row::Reason(in_core)) => same("it", *in_model, in_core),
+            (ExpectedRow::Result(in_model), Row::Result(in_core)) => same_result(in_model, in_core),
+            (ExpectedRow::Name(in_model), Row::KeyName(KeyNameRecord { highest, used })) => {
+                same("it", &(in_model.highest, in_model.used), &(*highest, *used))
             }
-            (ExpectedRow::Name(mine), Row::KeyAhead(KeyNameRecord { highest, used })) => {
-                same("when it was used", &mine.used, used)?;
-                let is_near = *highest <= mine.highest && mine.highest - highest < LAG_MAX;
+            (ExpectedRow::Name(in_model), Row::KeyAhead(KeyNameRecord { highest, used })) => {
+                same("when it was used", &in_model.used, used)?;
+                let is_near = *highest <= in_model.highest && in_model.highest - highest < LAG_MAX;
                 same("whether its number is near the highest", &true, &is_near)
             }
-            (ExpectedRow::Answer(number, digest, answer), Row::KeySlot(theirs)) => {
-                let StoredResponse { number: theirs_number, digest: theirs_digest, answer: theirs, .. } = &**theirs;
-                same("what was asked", &(*number, *digest), &(*theirs_number, *theirs_digest))?;
-                same("what was answered", &plain(answer), &plain(theirs))
+            (ExpectedRow::Answer(number, digest, answer), Row::KeySlot(in_core)) => {
+                let StoredResponse { number: core_number, digest: core_digest, answer: in_core, .. } = &**in_core;
+                same("what was asked", &(*number, *digest), &(*core_number, *core_digest))?;
+                same("what was answered", &plain(answer), &plain(in_core))
             }
             _ => Err(format!("it is of another kind: {row:?}")),
         }
@@ -159,11 +160,11 @@ fn default(key: &RowKey) -> Option<Row> {
 }
 
 /// Ignores the error message of a rejected child job, which can differ.
-fn same_result(mine: &OpResult, theirs: &OpResult) -> Result<(), String> {
+fn same_result(in_model: &OpResult, in_core: &OpResult) -> Result<(), String> {
     let codes = |of: &OpResult| {
         let codes = of.jobs.iter().map(|job| (job.id(), job.code().map(str::to_owned)));
         codes.collect::<Vec<_>>()
     };
-    same("the result", &mine.result, &theirs.result)?;
-    same("the jobs it brought along", &codes(mine), &codes(theirs))
+    same("the result", &in_model.result, &in_core.result)?;
+    same("the jobs it brought along", &codes(in_model), &codes(in_core))
 }

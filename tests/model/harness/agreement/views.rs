@@ -99,15 +99,15 @@ fn totals(model: &Model) -> BTreeMap<Arc<str>, Ends> {
 }
 
 fn same_schedules(model: &Model, core: &State) -> Result<(), String> {
-    let mine = model.schedules.iter().map(|(name, schedule)| (name.clone(), as_stored(schedule))).collect();
-    same("schedules", &mine, core.schedules().all())?;
+    let in_model = model.schedules.iter().map(|(name, schedule)| (name.clone(), as_stored(schedule))).collect();
+    same("schedules", &in_model, core.schedules().all())?;
     let wanting = |schedule: &&Schedule| match schedule.next {
         NextSlot::Unplanned => !schedule.paused,
         NextSlot::Slot(slot) => !schedule.paused && slot <= model.now.wall,
         NextSlot::Never => false,
     };
-    let mine = model.schedules.values().filter(wanting).count();
-    same("schedules to advance", &mine, &core.schedules().due_for_advance(model.now.wall, ANY).len())
+    let in_model = model.schedules.values().filter(wanting).count();
+    same("schedules to advance", &in_model, &core.schedules().due_for_advance(model.now.wall, ANY).len())
 }
 
 pub fn as_stored(schedule: &Schedule) -> schedule::Schedule {
@@ -139,13 +139,13 @@ fn order(model: &Model, queue: &str) -> Vec<(Priority, JobId)> {
 }
 
 fn in_pool(job: &crate::harness::reference::Job) -> bool {
-    job.held().is_some_and(|(_, lease)| lease.deadline.is_none())
+    job.leased_op().is_some_and(|(_, lease)| lease.deadline.is_none())
 }
 
 /// Returns the limit and the number of leases of each group that exists or is in use.
 fn limits(model: &Model) -> BTreeMap<Arc<str>, (Option<u32>, u32)> {
     let mut limits: BTreeMap<_, _> = model.limits.iter().map(|(name, group)| (name.clone(), (group.max, 0))).collect();
-    for job in model.live().filter(|job| job.held().is_some()) {
+    for job in model.live().filter(|job| job.leased_op().is_some()) {
         for (name, _) in &job.spec.limits {
             limits.entry(name.clone()).or_insert((None, 0)).1 += 1;
         }
@@ -157,19 +157,19 @@ fn limits(model: &Model) -> BTreeMap<Arc<str>, (Option<u32>, u32)> {
 /// Compares the ring buffer of each op's attempts, read as the API reads it.
 pub fn same_histories(model: &Model, store: &MemoryRows) -> Result<(), String> {
     for (_, job) in stored_jobs(store) {
-        let mine = &model.jobs[&job.id];
+        let in_model = &model.jobs[&job.id];
         for (number, op) in (0..).zip(&job.ops) {
             let slots = RowKey::Attempt(job.id, number, 0)..=RowKey::Attempt(job.id, number, u32::MAX);
-            let mut theirs: Vec<&Attempt> = store.rows.range(slots).filter_map(|(_, row)| attempt(row)).collect();
-            theirs.extend(
+            let mut in_core: Vec<&Attempt> = store.rows.range(slots).filter_map(|(_, row)| attempt(row)).collect();
+            in_core.extend(
                 [RowKey::Ended(job.id), RowKey::Archived(job.id)]
                     .iter()
                     .filter_map(|key| attempt(store.rows.get(key)?)),
             );
-            op.runs().sort_oldest_first(&mut theirs);
-            let mine: Vec<&Attempt> =
-                mine.ops[number as usize].retained_attempts().iter().map(|attempt| &**attempt).collect();
-            same(&format!("attempts at op {number} of job {}", job.id), &mine, &theirs)?;
+            op.runs().sort_oldest_first(&mut in_core);
+            let in_model: Vec<&Attempt> =
+                in_model.ops[number as usize].retained_attempts().iter().map(|attempt| &**attempt).collect();
+            same(&format!("attempts at op {number} of job {}", job.id), &in_model, &in_core)?;
         }
     }
     Ok(())

@@ -86,7 +86,9 @@ impl Cluster {
                     && self.limits_allow(task)
                     && !self.may_yield(job, worker, &ready)
                     && !self.may_be_isolated(job, worker);
-                startable.extend(can_start.then_some((job.id, position)));
+                if can_start {
+                    startable.push((job.id, position));
+                }
             }
         }
         startable

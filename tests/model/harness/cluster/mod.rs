@@ -176,13 +176,17 @@ impl Cluster {
     pub fn pause_worker(&mut self, name: &str, paused: bool) {
         self.replica.accept(Command::PauseWorker { id: name.into(), paused });
         self.paused_workers.remove(name);
-        self.paused_workers.extend(paused.then(|| name.into()));
+        if paused {
+            self.paused_workers.insert(name.into());
+        }
     }
 
     pub fn pause_queue(&mut self, queue: &str, paused: bool) {
         self.replica.accept(Command::Pause { queue: Some(queue.into()), paused });
         self.paused_queues.remove(queue);
-        self.paused_queues.extend(paused.then(|| queue.into()));
+        if paused {
+            self.paused_queues.insert(queue.into());
+        }
     }
 
     pub fn make_fair(&mut self, queue: &str) {

@@ -96,9 +96,11 @@ impl Task {
 
     /// Completes a run and returns the worker's report.
     pub fn finish(&mut self) -> LeaseAction {
-        if !std::mem::take(&mut self.exceeds_memory) {
+        if !self.exceeds_memory {
             return success(None);
         }
+
+        self.exceeds_memory = false;
         self.ran_out_of_memory = true;
         failure(fail_reason::RAM, FinishReport { peak_ram_mb: Some(900), ..FinishReport::default() })
     }

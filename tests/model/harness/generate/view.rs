@@ -163,6 +163,6 @@ fn summarize(job: &reference::Job) -> JobSummary {
         version: job.version,
         is_live: !status.is_final(),
         awaits_retry: job.has_failed(),
-        lease: if status.is_final() { None } else { job.held().map(|(_, lease)| lease.id) },
+        lease: if status.is_final() { None } else { job.leased_op().map(|(_, lease)| lease.id) },
     }
 }

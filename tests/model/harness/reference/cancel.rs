@@ -43,7 +43,7 @@ impl Model {
 
     pub(super) fn cancel_now(&mut self, id: JobId) {
         let job = self.job_mut(id);
-        if let Some((op, lease)) = job.held().map(|(op, lease)| (op, lease.clone())) {
+        if let Some((op, lease)) = job.leased_op().map(|(op, lease)| (op, lease.clone())) {
             self.end_lease(id, op, &lease, LeaseEnd::Canceled);
             self.effects.leases_ended.insert((id, lease.id));
         }
@@ -53,7 +53,7 @@ impl Model {
 
     fn stop_running(&mut self, id: JobId, how: CancelHow, reason: Option<&str>) -> Result<bool, Refusal> {
         let job = self.jobs.get_mut(&id).expect("the caller found the job");
-        let op = job.held().expect("a running job has a lease").0;
+        let op = job.leased_op().expect("a running job has a lease").0;
         let status = &mut job.ops[op].status;
         let OpStatus::Running(lease) = status else { unreachable!("it runs") };
         let changed = match how {
@@ -76,7 +76,7 @@ impl Model {
     /// A second kill sends the stronger signal.
     fn escalate(&mut self, id: JobId, how: CancelHow) -> bool {
         let job = self.jobs.get_mut(&id).expect("the caller found the job");
-        let op = job.held().expect("a canceling job has a lease").0;
+        let op = job.leased_op().expect("a canceling job has a lease").0;
         match &mut job.ops[op].status {
             OpStatus::Canceling(lease, signal @ CancelSignal::Term) if how == CancelHow::Kill => {
                 *signal = CancelSignal::Kill;

@@ -123,8 +123,8 @@ impl Model {
             self.drop_deleted_references(&rewrite_references(&jobs[*at], *at, &on[*at], &selected, &BTreeMap::new()))
         });
         let part: Vec<Member> = part.collect();
-        let answers = self.submit_batch(&part, false).into_iter().map(child);
-        let mut results: BTreeMap<usize, ChildResult> = selected.iter().copied().zip(answers).collect();
+        let verdicts = self.submit_batch(&part, false).into_iter().map(child);
+        let mut results: BTreeMap<usize, ChildResult> = selected.iter().copied().zip(verdicts).collect();
         self.deferred_jobs = others;
 
         let next_rejected = |results: &BTreeMap<usize, ChildResult>| {

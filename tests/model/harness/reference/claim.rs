@@ -16,7 +16,7 @@ use super::{
     dependencies::Dependency,
     job::{Job, Lease, OpStatus},
     rejections::not_claimable,
-    validation::{allow, wrong_claim},
+    validation::{invalid_claim, reject_if_invalid},
 };
 
 /// A claim in progress.
@@ -74,7 +74,7 @@ impl Capacity {
 
 impl Model {
     pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
-        allow(wrong_claim(claim))?;
+        reject_if_invalid(invalid_claim(claim))?;
         let claimant = &mut Claimant::new(claim);
 
         let grants = match &claim.wanted {
@@ -206,7 +206,7 @@ impl Model {
         self.fail_if_overdue(id);
         let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
         let status = job.status();
-        if let Some((_, lease)) = job.held() {
+        if let Some((_, lease)) = job.leased_op() {
             return Err(Refusal::Claimed { owner: lease.worker.clone() });
         }
         if status.is_final() {
@@ -275,6 +275,6 @@ impl Model {
     }
 
     pub fn leased_by<'a>(&'a self, worker: &'a str) -> impl Iterator<Item = &'a Job> {
-        self.jobs.values().filter(move |job| job.held().is_some_and(|(_, lease)| &*lease.worker == worker))
+        self.jobs.values().filter(move |job| job.leased_op().is_some_and(|(_, lease)| &*lease.worker == worker))
     }
 }

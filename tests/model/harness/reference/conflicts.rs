@@ -18,7 +18,7 @@ use super::{
 impl Job {
     /// Whether this live job keeps a spec with the same key from creating a new job.
     pub(super) fn blocks(&self, new: &Spec, policy: OnConflict) -> bool {
-        let has_started = self.held().is_some() || self.started_at.is_some() || self.has_failed();
+        let has_started = self.leased_op().is_some() || self.started_at.is_some() || self.has_failed();
         let is_released = has_started && (new.unique_until_start || policy == OnConflict::Replace);
         !(is_released || (policy == OnConflict::AddIfFailed && self.is_retryable()))
     }

@@ -150,7 +150,7 @@ impl Model {
         for id in waiting {
             self.wakes_left -= 1;
             self.resolve(id, |dependency| is_resolved(dependency).then_some(status));
-            if self.ended.keys().next() != Some(&ended) || !self.inputs.moving.is_empty() {
+            if self.ended.keys().next() != Some(&ended) || !self.inputs.pending_handovers.is_empty() {
                 return;
             }
         }

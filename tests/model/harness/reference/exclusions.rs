@@ -85,7 +85,8 @@ impl Model {
     pub(super) fn blame_suspects(&mut self, id: JobId) {
         let suspects = std::mem::take(&mut self.job_mut(id).wait.placement.suspects);
         let job = &self.jobs[&id];
-        let ((op, lease), excluded) = (job.held().expect("the job has a lease"), &job.wait.placement.excluded);
+        let (op, lease) = job.leased_op().expect("the job has a lease");
+        let excluded = &job.wait.placement.excluded;
         for name in suspects.iter().filter(|name| **name != lease.worker) {
             let is_lifted = excluded.contains_key(name) && !self.is_excluded(excluded, name, false);
             let worker = self.workers.get_mut(&**name).filter(|worker| worker.is_pool() || !is_lifted);

@@ -1,4 +1,7 @@
-//! A dependency means the current job in a place, and retention spares the inputs of live jobs.
+//! The inputs of a job, which are the jobs that it depends on.
+//!
+//! When a job is replaced, its dependents switch to its successor. Retention does not delete an input while a live job
+//! can still read its result.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,21 +17,21 @@ use super::{Dependency, Job, Model};
 
 #[derive(Clone, Debug, Default)]
 pub struct Inputs {
-    /// The successor of each job that has lost its place.
-    pub places: BTreeMap<JobId, JobId>,
+    /// The successor of each job that was replaced.
+    pub successors: BTreeMap<JobId, JobId>,
     /// The failures that a resubmitted key repairs in this entry. Batches decide that, so the core supplies them.
     pub repairs: BTreeMap<JobId, JobId>,
-    /// The replaced jobs whose dependents have yet to follow, each with the last dependent that was examined.
-    pub(super) moving: BTreeMap<JobId, JobId>,
+    /// The replaced jobs whose dependents have yet to switch, each with the last dependent that was examined, if any.
+    pub(super) pending_handovers: BTreeMap<JobId, Option<JobId>>,
     /// The jobs that the current request replaces.
     pub(super) outdated: Vec<JobId>,
     /// The successes that a resubmission no longer finds.
     pub forgotten: BTreeSet<JobId>,
-    /// Pairs of a live job and an input that retention has spared for it.
+    /// Pairs of a live job and an input that retention keeps for it.
     pub retained: BTreeSet<(JobId, JobId)>,
     /// The archived jobs that retention currently ignores.
-    pub spared: BTreeSet<JobId>,
-    /// The spared jobs that have asked to be deleted on success.
+    pub exempt_from_deletion: BTreeSet<JobId>,
+    /// The exempt jobs that have asked to be deleted on success.
     pub deferred_removals: BTreeSet<JobId>,
 }
 
@@ -39,7 +42,7 @@ impl Model {
         while let Some(job) = self.jobs.get(&current) {
             let is_failure = job.has_failed() || job.status() == Status::Error;
             let replacement = job.replaced_by.or(job.superseded_by.filter(|_| is_failure));
-            match self.inputs.places.get(&current).copied().or(replacement) {
+            match self.inputs.successors.get(&current).copied().or(replacement) {
                 Some(next) => current = next,
                 None => return current,
             }
@@ -47,9 +50,9 @@ impl Model {
         id
     }
 
-    pub(super) fn take_place(&mut self, old: JobId, new: JobId) {
+    pub(super) fn set_successor(&mut self, old: JobId, new: JobId) {
         if new > old {
-            self.inputs.places.insert(old, new);
+            self.inputs.successors.insert(old, new);
             self.hand_over_dependents(old);
         }
     }
@@ -59,21 +62,23 @@ impl Model {
             let is_failure = |job: &Job| job.has_failed() || matches!(job.status(), Status::Error | Status::Canceled);
             if successor == new && self.jobs.get(&old).is_some_and(is_failure) {
                 self.inputs.repairs.remove(&old);
-                self.take_place(old, new);
+                self.set_successor(old, new);
             }
         }
     }
 
     pub(super) fn hand_over_dependents(&mut self, id: JobId) {
         if !self.readers_of(id).is_empty() {
-            self.inputs.moving.insert(id, JobId(0));
+            self.inputs.pending_handovers.insert(id, None);
         }
     }
 
+    /// Switches the dependents of each replaced job to its successor, in order of ID.
     pub(super) fn move_dependents(&mut self) {
-        while let Some((old, last)) = self.inputs.moving.pop_first() {
-            let Some(id) = self.readers_of(old).into_iter().find(|id| *id > last) else { continue };
-            self.inputs.moving.insert(old, id);
+        while let Some((old, last)) = self.inputs.pending_handovers.pop_first() {
+            let is_unexamined = |id: &JobId| last.is_none_or(|last| *id > last);
+            let Some(id) = self.readers_of(old).into_iter().find(is_unexamined) else { continue };
+            self.inputs.pending_handovers.insert(old, Some(id));
 
             let job = &self.jobs[&id];
             let mut depends = job.depends.clone();
@@ -97,19 +102,24 @@ impl Model {
         }
     }
 
-    /// An op that has begun, a cleanup that is due, and a wait for the job's own key keep their input.
+    /// Returns the dependency with its input replaced by that input's last successor, unless it must keep the input.
     pub(super) fn with_current_input(&self, job: &Job, op: usize, dependency: &Dependency) -> Dependency {
         let on = self.current_job(dependency.on);
-        let has_begun = op < job.next_op() + usize::from(job.held().is_some());
+        let has_begun = op < job.next_op() + usize::from(job.leased_op().is_some());
         let accepts_success = Dependency { outcome: Some(Status::Success), ..dependency.clone() }.is_met();
-        let stays = on == dependency.on
-            || has_begun
-            || (dependency.is_met() && !accepts_success)
-            || (job.spec.unique.is_some() && job.spec.unique == self.jobs[&dependency.on].spec.unique)
-            || self.leads_to(on, job.id);
-        if stays {
+        let is_cleanup_due = dependency.is_met() && !accepts_success;
+
+        // An op that has begun keeps its inputs, and a cleanup keeps the failure that it has received.
+        if on == dependency.on || has_begun || is_cleanup_due {
             return dependency.clone();
         }
+
+        // A job keeps waiting for the previous holder of its own key, and it must never wait for itself.
+        let shares_key = job.spec.unique.is_some() && job.spec.unique == self.jobs[&dependency.on].spec.unique;
+        if shares_key || self.leads_to(on, job.id) {
+            return dependency.clone();
+        }
+
         Dependency { on, outcome: Self::outcome_for(&self.jobs[&on], dependency.accept), ..dependency.clone() }
     }
 
@@ -134,7 +144,7 @@ impl Model {
         let Some(reader) = self.readers_of(id).pop() else { return self.remove(id) };
         self.archive(id).expect("the job has ended");
         self.inputs.retained.insert((reader, id));
-        self.inputs.spared.insert(id);
+        self.inputs.exempt_from_deletion.insert(id);
     }
 
     pub(super) fn remove_or_defer(&mut self, id: JobId) {
@@ -144,11 +154,12 @@ impl Model {
         }
     }
 
+    /// Ends the exemption of the inputs whose reader has finished or was deleted.
     pub(super) fn release_inputs(&mut self) {
         for (reader, id) in self.inputs.retained.clone() {
             if self.jobs.get(&reader).is_none_or(|job| job.status().is_final()) {
                 self.inputs.retained.remove(&(reader, id));
-                self.inputs.spared.remove(&id);
+                self.inputs.exempt_from_deletion.remove(&id);
                 if self.inputs.deferred_removals.remove(&id) && self.jobs.get(&id).is_some_and(|job| job.archived) {
                     self.remove_or_defer(id);
                 }
@@ -156,6 +167,7 @@ impl Model {
         }
     }
 
+    /// Returns the live jobs that depend on this job.
     fn readers_of(&self, id: JobId) -> Vec<JobId> {
         self.live_ids(|job| job.depends.iter().flatten().any(|dependency| dependency.on == id))
     }

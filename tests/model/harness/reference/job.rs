@@ -178,7 +178,7 @@ impl Job {
     }
 
     /// The op that has a lease, and the lease.
-    pub fn held(&self) -> Option<(usize, &Lease)> {
+    pub fn leased_op(&self) -> Option<(usize, &Lease)> {
         self.ops.iter().enumerate().find_map(|(number, op)| op.lease().map(|lease| (number, lease)))
     }
 

@@ -13,7 +13,7 @@ use raftq_types::{
 use super::{
     Model,
     rejections::{busy, conflict},
-    validation::{allow, wrong_key},
+    validation::{invalid_key, reject_if_invalid},
 };
 
 const WINDOW: u64 = 1024;
@@ -28,7 +28,7 @@ pub const USE_STEP_MS: u64 = 10_000;
 
 /// The state of one name.
 #[derive(Clone, Debug, Default)]
-pub struct Name {
+pub struct IdempotencyName {
     /// The request digest and the response for each number.
     pub answers: BTreeMap<u64, (u128, Arc<CommandResponse>)>,
     pub highest: u64,
@@ -39,7 +39,7 @@ pub struct Name {
     pub is_single: bool,
 }
 
-impl Name {
+impl IdempotencyName {
     /// Returns the lowest number that can still be retried.
     pub fn oldest(&self) -> u64 {
         (self.highest + 1).saturating_sub(WINDOW)
@@ -68,7 +68,7 @@ impl Name {
 impl Model {
     /// Names are scoped to a principal, so different principals can use the same name.
     pub(super) fn under_key(&mut self, key: &IdempotencyKey, command: &Command) -> CommandResponse {
-        if let Err(refusal) = allow(wrong_key(key)) {
+        if let Err(refusal) = reject_if_invalid(invalid_key(key)) {
             return CommandResponse::Refused(refusal);
         }
 

@@ -15,14 +15,14 @@ use super::{
     exclusions::STARTUP_MS,
     job::{Job, Lease, OpStatus},
     rejections::too_large,
-    release::Return,
-    validation::{allow, wrong_call},
+    release::Requeue,
+    validation::{invalid_call, reject_if_invalid},
 };
 
 pub const START_FAILURES_MAX: u32 = 5;
 
 /// The handling of a failure with a given reason.
-struct Rule {
+struct FailureHandling {
     counts_as_attempt: bool,
     retry: Retry,
 }
@@ -56,7 +56,7 @@ impl Model {
 
         let id = item.job;
         let job = self.job(item.job)?;
-        match job.held() {
+        match job.leased_op() {
             Some((op, lease)) if lease.id == item.lease => {
                 let lease = lease.clone();
                 let answer = self.holders_call(id, op, &lease, &item.action);
@@ -64,7 +64,7 @@ impl Model {
                 answer
             }
             _ if is_identical_repeat(job, item.lease, &item.action) => {
-                allow(wrong_call(&item.action)).map(|()| LeaseState::default())
+                reject_if_invalid(invalid_call(&item.action)).map(|()| LeaseState::default())
             }
             Some((_, lease)) => {
                 let owner = Some(lease.worker.clone());
@@ -81,7 +81,7 @@ impl Model {
         lease: &Lease,
         action: &LeaseAction,
     ) -> Result<LeaseState, Refusal> {
-        allow(wrong_call(action))?;
+        reject_if_invalid(invalid_call(action))?;
         if matches!(action, LeaseAction::Start { .. } | LeaseAction::Touch { .. }) {
             self.admit_renewal(id)?;
         }
@@ -269,17 +269,17 @@ impl Model {
 
     /// Ends an attempt that has timed out, if its holder reports no failure. An expiry leaves the outcome unknown, so a
     /// job that must not run twice is then not retried.
-    pub(super) fn time_out(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) {
-        let retryable = Some(how != LeaseEnd::Expired || self.jobs[&id].spec.policy.rerun_on_loss);
+    pub(super) fn time_out(&mut self, id: JobId, op: usize, lease: &Lease, ended_by: LeaseEnd) {
+        let retryable = Some(ended_by != LeaseEnd::Expired || self.jobs[&id].spec.policy.rerun_on_loss);
         let report = &FinishReport { error: Some("the job exceeded its time limit".into()), ..FinishReport::default() };
-        self.failure(id, op, lease, &Failure { reason: "time", retryable, delay_ms: None, report }, how);
+        self.failure(id, op, lease, &Failure { reason: "time", retryable, delay_ms: None, report }, ended_by);
     }
 
-    fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>, how: LeaseEnd) {
+    fn failure(&mut self, id: JobId, op: usize, lease: &Lease, failure: &Failure<'_>, ended_by: LeaseEnd) {
         // Some commands exit with 128 for any error.
         let is_128 = failure.reason == "invalid_exit" && failure.report.exit_code == Some(128);
         let counts = is_128 && failure.retryable != Some(false);
-        let mut rule = rule_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
+        let mut handling = handling_of(if counts { "exit_nonzero" } else { failure.reason }, failure.retryable);
 
         if matches!(failure.reason, "ram" | "time") {
             self.learn(id, failure.report);
@@ -287,30 +287,30 @@ impl Model {
         }
         let outlived_worker = failure.reason == "interrupted" && failure.report.facts.worker_expired;
         if outlived_worker && !self.request_more_time(id, failure.report) {
-            rule = table("lost_contact");
+            handling = default_handling("lost_contact");
         }
         let relocation = self.relocate(id, lease, failure);
 
         // An interrupted op that must not run twice is recorded as lost, and each loss uses an attempt.
-        let lost = matches!(rule.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;
-        if rule.counts_as_attempt {
+        let lost = matches!(handling.retry, Retry::Released) && !self.jobs[&id].spec.policy.rerun_on_loss;
+        if handling.counts_as_attempt {
             self.count_start(id, op);
         } else if !lost {
             self.uncount_start(id, op);
         }
         self.log_report(id, op, failure.report);
 
-        if let Retry::Released = rule.retry {
+        if let Retry::Released = handling.retry {
             let Failure { reason, delay_ms, report, .. } = *failure;
-            let back = Return { is_interruption: true, delay_ms: delay_ms.unwrap_or(0), how, reason, report };
-            return self.requeue(id, op, lease, &back);
+            let requeue = Requeue { is_interruption: true, delay_ms: delay_ms.unwrap_or(0), ended_by, reason, report };
+            return self.requeue(id, op, lease, &requeue);
         }
 
         self.record_attempt(id, op, Some(failure.reason), failure.report);
-        if self.ends_canceled(id, op, lease, how) {
+        if self.ends_canceled(id, op, lease, ended_by) {
             return;
         }
-        self.end_lease(id, op, lease, how);
+        self.end_lease(id, op, lease, ended_by);
         if lease.cancel_after {
             self.job_mut(id).ops[op].status = OpStatus::Error;
             return self.end_all(id, &OpStatus::Canceled);
@@ -325,27 +325,27 @@ impl Model {
             return self.changed(id);
         }
 
-        if let Retry::Lost = rule.retry {
+        if let Retry::Lost = handling.retry {
             self.job_mut(id).ops[op].start_failures = 0;
             return self.lose_once(id, op);
         }
-        match self.takes_retry(id, op, failure, &rule) {
+        match self.takes_retry(id, op, failure, &handling) {
             Some(turn) => self.retry_later(id, op, failure.delay_ms, turn),
             None => self.fail_for_good(id, op),
         }
     }
 
     /// Consumes a retry if any remain. Returns the number of retries that were used before.
-    fn takes_retry(&mut self, id: JobId, op: usize, failure: &Failure<'_>, rule: &Rule) -> Option<u32> {
+    fn takes_retry(&mut self, id: JobId, op: usize, failure: &Failure<'_>, handling: &FailureHandling) -> Option<u32> {
         let ran = self.ran_ms(&self.jobs[&id], failure.report);
         let job = self.job_mut(id);
         let policy = &job.spec.policy;
         let op = &mut job.ops[op];
         let too_long = policy.no_retry_after_ms.is_some_and(|limit_ms| ran > limit_ms);
-        if !matches!(rule.retry, Retry::StartFailure) {
+        if !matches!(handling.retry, Retry::StartFailure) {
             op.start_failures = 0;
         }
-        match rule.retry {
+        match handling.retry {
             Retry::Yes if !too_long && op.retries_used < policy.retries => {
                 op.retries_used += 1;
                 Some(op.retries_used - 1)
@@ -428,20 +428,20 @@ impl Model {
     }
 
     /// A canceling job finishes as canceled, regardless of what its holder reports.
-    pub(super) fn ends_canceled(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> bool {
+    pub(super) fn ends_canceled(&mut self, id: JobId, op: usize, lease: &Lease, ended_by: LeaseEnd) -> bool {
         let job = self.job_mut(id);
         if !matches!(job.ops[op].status, OpStatus::Canceling(..)) {
             return false;
         }
-        self.end_lease(id, op, lease, how).end_unfinished(&OpStatus::Canceled);
+        self.end_lease(id, op, lease, ended_by).end_unfinished(&OpStatus::Canceled);
         self.changed(id);
         true
     }
 
-    pub(super) fn end_lease(&mut self, id: JobId, op: usize, lease: &Lease, how: LeaseEnd) -> &mut Job {
+    pub(super) fn end_lease(&mut self, id: JobId, op: usize, lease: &Lease, ended_by: LeaseEnd) -> &mut Job {
         let wall = self.now.wall;
         let job = self.job_mut(id);
-        job.ops[op].last = Some((lease.id, how));
+        job.ops[op].last = Some((lease.id, ended_by));
         job.ops[op].lease_ended_at = Some(wall);
         if lease.hold_after {
             job.wait.suspend(Suspension::OnHold);
@@ -459,27 +459,27 @@ pub struct Failure<'a> {
 
 /// The table in docs/reference/worker-protocol.md, Reasons. Any other reason is a custom reason, for which the worker
 /// specifies whether to retry. A worker can forbid a retry, but cannot request a retry that the table excludes.
-fn rule_of(reason: &str, retryable: Option<bool>) -> Rule {
-    match table(reason) {
-        Rule { counts_as_attempt, retry: Retry::Yes } if retryable == Some(false) => {
-            Rule { counts_as_attempt, retry: Retry::No }
+fn handling_of(reason: &str, retryable: Option<bool>) -> FailureHandling {
+    match default_handling(reason) {
+        FailureHandling { counts_as_attempt, retry: Retry::Yes } if retryable == Some(false) => {
+            FailureHandling { counts_as_attempt, retry: Retry::No }
         }
-        rule => rule,
+        handling => handling,
     }
 }
 
-fn table(reason: &str) -> Rule {
-    let rule = |counts_as_attempt, retry| Rule { counts_as_attempt, retry };
+fn default_handling(reason: &str) -> FailureHandling {
+    let handling = |counts_as_attempt, retry| FailureHandling { counts_as_attempt, retry };
     match reason {
-        "exit_nonzero" | "signal" | "ram" | "time" => rule(true, Retry::Yes),
-        "not_executable" | "not_found" | "invalid_exit" | "killed" => rule(true, Retry::No),
+        "exit_nonzero" | "signal" | "ram" | "time" => handling(true, Retry::Yes),
+        "not_executable" | "not_found" | "invalid_exit" | "killed" => handling(true, Retry::No),
         "cwd_missing" | "env_invalid" | "resources_impossible" | "preceding_op" | "dependency" => {
-            rule(false, Retry::No)
+            handling(false, Retry::No)
         }
-        "lost_contact" => rule(true, Retry::Lost),
-        "start_failed" => rule(false, Retry::StartFailure),
-        "interrupted" => rule(false, Retry::Released),
-        _ => rule(true, Retry::Yes),
+        "lost_contact" => handling(true, Retry::Lost),
+        "start_failed" => handling(false, Retry::StartFailure),
+        "interrupted" => handling(false, Retry::Released),
+        _ => handling(true, Retry::Yes),
     }
 }
 

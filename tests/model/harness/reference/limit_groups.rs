@@ -155,6 +155,6 @@ impl Model {
     }
 
     pub(super) fn holders<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
-        self.jobs.values().filter(move |job| job.held().is_some() && job.is_limited_by(group))
+        self.jobs.values().filter(move |job| job.leased_op().is_some() && job.is_limited_by(group))
     }
 }

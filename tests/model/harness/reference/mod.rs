@@ -59,12 +59,12 @@ use raftq_types::{
 
 use dependencies::WAKES_CHUNK;
 use rejections::conflict;
-use validation::{allow, wrong_request};
+use validation::{invalid_request, reject_if_invalid};
 
 pub use dependencies::Dependency;
 pub use effects::Effects;
 pub use job::{Job, Lease, Op, OpStatus};
-pub use keys::{Name, USE_STEP_MS};
+pub use keys::{IdempotencyName, USE_STEP_MS};
 pub use limit_groups::LimitGroup;
 pub use notices::Failures;
 pub use registry::Worker;
@@ -106,7 +106,7 @@ pub struct Model {
     /// Jobs that were deleted by their finish, by lease.
     pub removed: BTreeMap<LeaseId, JobId>,
     learned: BTreeMap<Arc<str>, needs::Runs>,
-    pub keys: BTreeMap<(Arc<str>, Arc<str>), Name>,
+    pub keys: BTreeMap<(Arc<str>, Arc<str>), IdempotencyName>,
     /// Finished jobs whose dependents have not all been woken. Dependents are woken after each request, oldest first,
     /// up to the entry's limit. The next entry continues the work.
     pub ended: BTreeMap<JobId, Status>,
@@ -173,7 +173,7 @@ impl Model {
     }
 
     fn verb(&mut self, command: &Command) -> CommandResponse {
-        if let Err(refusal) = allow(wrong_request(command)) {
+        if let Err(refusal) = reject_if_invalid(invalid_request(command)) {
             return CommandResponse::Refused(refusal);
         }
 
@@ -194,7 +194,7 @@ impl Model {
             Command::Bury { ids, reason } => self.each(ids, |model, id| model.bury(id, reason.as_deref())),
             Command::Priority { ids, priority } => self.each(ids, |model, id| model.reprioritize(id, *priority)),
             Command::Archive { ids } => self.each(ids, Model::archive),
-            Command::Autoarchive(which) => self.autoarchive(which),
+            Command::Autoarchive(autoarchive) => self.autoarchive(autoarchive),
             Command::Delete { ids } => self.delete(ids),
             Command::Edit { id, edit } | Command::EditNeeds { id, edit } => match self.each(&[*id], |model, id| {
                 model.edit_and_reschedule(id, edit, matches!(command, Command::EditNeeds { .. }))

@@ -11,7 +11,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::{Model, rejections::invalid, validation::wrong_text};
+use super::{Model, rejections::invalid, validation::invalid_text};
 
 /// The state of failure notifications.
 #[derive(Clone, Debug, Default)]
@@ -26,7 +26,7 @@ pub struct Failures {
 
 impl Model {
     pub(super) fn set_policy(&mut self, change: &PolicyChange, command: Option<&Arc<str>>) -> CommandResponse {
-        if let Some(field) = wrong_text("on_failure_run", command.map(|command| &**command)) {
+        if let Some(field) = invalid_text("on_failure_run", command.map(|command| &**command)) {
             return CommandResponse::Refused(invalid(field));
         }
         let answer = self.set_settings(change);

@@ -98,7 +98,7 @@ impl Model {
             op.start_failures = 0;
         }
 
-        self.inputs.spared.remove(&id);
+        self.inputs.exempt_from_deletion.remove(&id);
         self.record_inputs(id, |_| true);
         self.changed(id);
         self.count(id, |counts| counts.kicks += 1);
@@ -137,7 +137,7 @@ impl Model {
                 return Ok(self.jobs[&id].brief(changed));
             }
             Status::Reserved | Status::Running | Status::Canceling => {
-                let owner = job.held().expect("it has a lease").1.worker.clone();
+                let owner = job.leased_op().expect("it has a lease").1.worker.clone();
                 return Err(Refusal::Claimed { owner });
             }
             Status::Buried if job.is_suspended(Suspension::OnHold) => return Ok(job.brief(false)),
@@ -181,22 +181,22 @@ impl Model {
     }
 
     /// Archives one chunk of the jobs that exceed the age, in order of finish time.
-    pub(super) fn autoarchive(&mut self, which: &Autoarchive) -> CommandResponse {
+    pub(super) fn autoarchive(&mut self, autoarchive: &Autoarchive) -> CommandResponse {
         let now = self.now.wall.0;
-        let old = |end: u64| which.age_ms.is_none_or(|age| end.saturating_add(age) < now);
+        let old = |end: u64| autoarchive.age_ms.is_none_or(|age| end.saturating_add(age) < now);
         let mut eligible: Vec<_> = (self.jobs.values())
             .filter(|job| job.status().is_final() && !job.archived)
             .map(|job| (job.ended_at.expect("the job has ended"), job.id))
             .filter(|(end, _)| old(end.0))
             .collect();
         eligible.sort();
-        let behind = |job: &(WallMs, JobId)| which.after.is_none_or(|after| *job > after);
-        let chunk: Vec<_> = eligible.iter().copied().filter(behind).take(which.limit as usize).collect();
+        let behind = |job: &(WallMs, JobId)| autoarchive.after.is_none_or(|after| *job > after);
+        let chunk: Vec<_> = eligible.iter().copied().filter(behind).take(autoarchive.limit as usize).collect();
         for (_, id) in &chunk {
             self.archive(*id).expect("the job has ended");
         }
         let left = (eligible.len() - chunk.len()) as u64;
-        let next = chunk.last().copied().filter(|_| left > 0 && chunk.len() == which.limit as usize);
+        let next = chunk.last().copied().filter(|_| left > 0 && chunk.len() == autoarchive.limit as usize);
         CommandResponse::Archived { archived: chunk.len() as u64, left, next }
     }
 
@@ -240,7 +240,7 @@ impl Model {
         let is_awaited = !status.is_final() && depends.any(|declared| declared.on == JobRef::Id(id));
 
         let job = self.job(id)?;
-        match job.held() {
+        match job.leased_op() {
             Some(_) if job.status() == Status::Canceling => Err(Refusal::Canceling),
             Some((_, lease)) => Err(Refusal::Claimed { owner: lease.worker.clone() }),
             None if is_awaited => Err(conflict()),
@@ -262,7 +262,7 @@ impl Model {
         if status == Status::Canceling {
             return Err(Refusal::Canceling);
         }
-        if let Some((_, lease)) = job.held() {
+        if let Some((_, lease)) = job.leased_op() {
             return Err(Refusal::Claimed { owner: lease.worker.clone() });
         }
         let Some(spec) = &spec else { return Ok(job.brief(false)) };
@@ -277,7 +277,8 @@ impl Model {
         let job = self.job(id)?;
         let declared_priorities =
             |spec: &Spec| spec.ops.iter().map(|op| op.priority.or(spec.priority).unwrap_or_default()).collect();
-        let (old, new): (Vec<_>, Vec<_>) = (declared_priorities(&job.spec), declared_priorities(spec));
+        let old: Vec<_> = declared_priorities(&job.spec);
+        let new: Vec<_> = declared_priorities(spec);
         for (op, (old, new)) in job.ops.iter_mut().zip(old.into_iter().zip(new)) {
             if op.status == OpStatus::Queued && old != new {
                 op.priority = new;

@@ -122,7 +122,8 @@ impl Model {
     fn turn(&self, job: &Job) -> ProfileTurn {
         let at = self.turns.get(&job.tenant()).and_then(|all| all.iter().find(|at| at.priority == job.priority()));
         let exception = at.and_then(|at| at.exceptions.iter().find(|(profile, _)| *profile == self.profile(job)));
-        exception.map_or(ProfileTurn { turn: at.map(|at| at.turn).unwrap_or_default(), is_plentiful: true }, |it| it.1)
+        let default = ProfileTurn { turn: at.map(|at| at.turn).unwrap_or_default(), is_plentiful: true };
+        exception.map_or(default, |(_, turn)| *turn)
     }
 
     fn profile(&self, job: &Job) -> JobProfile {

@@ -170,13 +170,13 @@ fn members(targets: &Targets) -> Vec<usize> {
 
 /// Whether a path of at least one step exists.
 fn reaches(edges: &[Vec<usize>], from: usize, to: usize) -> bool {
-    let mut seen = BTreeSet::new();
+    let mut visited = BTreeSet::new();
     let mut next = edges[from].clone();
     while let Some(at) = next.pop() {
         if at == to {
             return true;
         }
-        if seen.insert(at) {
+        if visited.insert(at) {
             next.extend(&edges[at]);
         }
     }

@@ -179,7 +179,7 @@ impl Model {
 
     /// Removes a worker and expires its leases, unless it may still be running them. A pool's leases are never revoked.
     fn evict(&mut self, name: &str, force: bool) -> Result<CommandResponse, Refusal> {
-        let leases = self.leased_by(name).filter_map(|job| Some((job.id, job.held()?.1)));
+        let leases = self.leased_by(name).filter_map(|job| Some((job.id, job.leased_op()?.1)));
         let (jobs, leases): (Vec<_>, Vec<&Lease>) = leases.filter(|(_, lease)| lease.leader_term.is_none()).unzip();
         let renewals = leases.iter().filter_map(|lease| Some(ClusterMs(lease.deadline?.0 - lease.length_ms)));
         let registered = self.workers.get(name).map(|worker| worker.expires.unwrap_or(ClusterMs::NEVER));

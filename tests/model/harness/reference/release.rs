@@ -12,10 +12,10 @@ use super::{
 };
 
 /// How a lease ends without an outcome.
-pub struct Return<'a> {
+pub struct Requeue<'a> {
     pub is_interruption: bool,
     pub delay_ms: u64,
-    pub how: LeaseEnd,
+    pub ended_by: LeaseEnd,
     pub reason: &'a str,
     pub report: &'a FinishReport,
 }
@@ -24,7 +24,7 @@ impl Model {
     /// Without a cause, a reserved job is unstarted, and any other job is interrupted.
     pub(super) fn release(&mut self, id: JobId, cause: Option<ReleaseCause>, delay_ms: u64, reason: Option<&str>) {
         let job = &self.jobs[&id];
-        let (op, lease) = job.held().expect("the job has a lease");
+        let (op, lease) = job.leased_op().expect("the job has a lease");
         let lease = &lease.clone();
         let is_canceling = job.ops[op].cancel_signal().is_some();
         let is_interruption = matches!(cause, None | Some(ReleaseCause::Interrupted));
@@ -49,7 +49,12 @@ impl Model {
             return self.end_all(id, &OpStatus::Canceled);
         }
         let report = &FinishReport::default();
-        self.requeue(id, op, lease, &Return { is_interruption, delay_ms, how: LeaseEnd::Released, reason, report });
+        self.requeue(
+            id,
+            op,
+            lease,
+            &Requeue { is_interruption, delay_ms, ended_by: LeaseEnd::Released, reason, report },
+        );
     }
 
     /// None of the op's code ran, so the job looks as if it had only been reserved.
@@ -66,17 +71,17 @@ impl Model {
     }
 
     /// Requeues the job without using a retry. An interrupted op that must not run twice is lost instead.
-    pub(super) fn requeue(&mut self, id: JobId, op: usize, lease: &Lease, back: &Return<'_>) {
+    pub(super) fn requeue(&mut self, id: JobId, op: usize, lease: &Lease, requeue: &Requeue<'_>) {
         let job = &self.jobs[&id];
         let is_running = matches!(job.ops[op].status, OpStatus::Running(_));
-        let is_lost = is_running && back.is_interruption && !job.spec.policy.rerun_on_loss;
-        self.record_if_started(id, op, if is_lost { "lost_contact" } else { back.reason }, back.report);
-        if self.ends_canceled(id, op, lease, back.how) {
+        let is_lost = is_running && requeue.is_interruption && !job.spec.policy.rerun_on_loss;
+        self.record_if_started(id, op, if is_lost { "lost_contact" } else { requeue.reason }, requeue.report);
+        if self.ends_canceled(id, op, lease, requeue.ended_by) {
             return;
         }
 
-        let start = self.start_time(StartTime::Delay(back.delay_ms));
-        let job = self.end_lease(id, op, lease, back.how);
+        let start = self.start_time(StartTime::Delay(requeue.delay_ms));
+        let job = self.end_lease(id, op, lease, requeue.ended_by);
         if lease.cancel_after {
             return self.end_all(id, &OpStatus::Canceled);
         }

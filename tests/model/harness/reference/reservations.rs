@@ -38,6 +38,7 @@ impl Job {
         self.wait.placement.reservation.as_ref()
     }
 
+    /// Returns the job's limit groups, and whether it needs more than one unit of any named resource.
     fn limit_set(&self) -> (BTreeSet<&Arc<str>>, bool) {
         (self.limit_groups(), self.spec.resources.values().any(|milli| *milli > 1_000))
     }
@@ -129,12 +130,18 @@ impl Model {
         capacity
     }
 
+    /// Determines which of the worker's leased jobs must end before `job` fits, taking the earliest ends first. Returns
+    /// `None` if the job does not fit even then.
     fn plan_drain(&self, claimant: &Claimant, job: &Job) -> Option<Drain> {
         let worker = &*claimant.claim.worker;
         let registered = self.workers.get(worker).filter(|worker| self.serves(worker, job));
         let mut leased: Vec<&Job> = self.leased_by(worker).collect();
         leased.sort_by_key(|leased| {
-            (self.end(leased).is_none(), self.end(leased), leased.held().map(|(_, lease)| lease.id))
+            (
+                self.expected_end(leased).is_none(),
+                self.expected_end(leased),
+                leased.leased_op().map(|(_, lease)| lease.id),
+            )
         });
 
         let mut drain = Drain { job: job.id, blockers: 0, ready_at: None, spare: claimant.capacity.clone() };
@@ -144,6 +151,7 @@ impl Model {
             let spare = &drain.spare;
             let lacks = |free: Option<u64>, need| free.is_some_and(|free| free < need);
             let mut shared = job.spec.resources.iter().filter(|(name, _)| leased.spec.resources.contains_key(*name));
+            // A leased job is a blocker only if it uses a resource that is still lacking.
             if (used.cores_milli > 0 && lacks(spare.free.cores_milli, needs.cores_milli.into()))
                 || (used.ram_mb > 0 && lacks(spare.free.ram_mb, needs.ram_mb))
                 || (used.disk_mb > 0 && lacks(spare.free.disk_mb, needs.disk_mb))
@@ -151,7 +159,7 @@ impl Model {
             {
                 drain.spare.give(&used, &leased.spec.resources);
                 drain.blockers += 1;
-                drain.ready_at = self.end(leased);
+                drain.ready_at = self.expected_end(leased);
             }
         }
 
@@ -161,6 +169,7 @@ impl Model {
         fits.then_some(drain)
     }
 
+    /// Reserves the claimant's worker for a job that precedes `next`, but fits only after other jobs have ended.
     fn reserve_worker(&self, claimant: &Claimant, idle: &Capacity, next: &Job) -> Option<(JobId, CapacityReservation)> {
         let current = self.drain(claimant, &[]).map(|drain| self.jobs[&drain.job].priority());
         let is_due = |job: &&Job| self.precedes(job, next) && current.is_none_or(|current| job.priority() < current);
@@ -190,6 +199,7 @@ impl Model {
         }
     }
 
+    /// Briefly reserves a scarce slot for a job that precedes `next` and that a rival would take.
     fn hand_over(&self, rivals: &mut Rivals, next: &Job) -> Option<(JobId, CapacityReservation)> {
         let demand: u32 = rivals.claimants.iter().map(|(_, slots)| slots).sum();
         let mut scarce = next.limit_groups();
@@ -257,19 +267,20 @@ impl Model {
         Some((job.id, CapacityReservation { until, ready_at, ..CapacityReservation::default() }))
     }
 
-    fn has_passed_over(&self, held: &Job, job: &Job) -> bool {
-        let name = &*held.held().expect("the job has a lease").1.worker;
+    /// Whether the worker of `leased` could run `job`, which has the same queue and kind and is more urgent.
+    fn has_passed_over(&self, leased: &Job, job: &Job) -> bool {
+        let name = &*leased.leased_op().expect("the job has a lease").1.worker;
         let fits = match self.workers.get(name) {
             Some(worker) => self.can_run_now(name, worker, job),
             None => job.spec.resources.is_empty() && self.needs(job) == raftq_types::job::Needs::default(),
         };
-        fits && (&held.spec.queue, held.kind()) == (&job.spec.queue, job.kind())
-            && job.urgency() < held.urgency()
+        fits && (&leased.spec.queue, leased.kind()) == (&job.spec.queue, job.kind())
+            && job.urgency() < leased.urgency()
             && !self.paused_workers.contains(name)
     }
 
-    fn can_reserve_slots(&self, job: &Job, held: &str) -> bool {
-        let soon = self.now.cluster.after(self.limits[held].rate.map_or(0, |rate| rate.per_ms).max(RESERVATION_MS));
+    fn can_reserve_slots(&self, job: &Job, group: &str) -> bool {
+        let soon = self.now.cluster.after(self.limits[group].rate.map_or(0, |rate| rate.per_ms).max(RESERVATION_MS));
         let reopens = |name: &str| {
             let is_contested = |name: &str| job.limit_set().1 || self.is_in_several_sets(name);
             let is_competitor =
@@ -287,7 +298,7 @@ impl Model {
 
     fn reopens_at(&self, name: &str) -> Option<WallMs> {
         let remaining_ms = self.limits[name].blocked_until().map(|until| until.0.saturating_sub(self.now.cluster.0));
-        let ends = self.holders(name).filter(|_| self.is_at_max(name)).filter_map(|holder| self.end(holder));
+        let ends = self.holders(name).filter(|_| self.is_at_max(name)).filter_map(|holder| self.expected_end(holder));
         remaining_ms.map(|ms| WallMs(self.now.wall.0.saturating_add(ms))).max(ends.min())
     }
 
@@ -299,6 +310,7 @@ impl Model {
         self.live().filter(|job| job.is_limited_by(name)).map(Job::limit_set).collect::<BTreeSet<_>>().len() > 1
     }
 
+    /// Whether `job` has a more urgent priority than `next`, or the same priority, an earlier position and a long wait.
     fn precedes(&self, job: &Job, next: &Job) -> bool {
         let has_waited = self.now.wall.0.saturating_sub(job.changed_at.0) >= PATIENCE_MS;
         let is_earlier =
@@ -306,9 +318,10 @@ impl Model {
         job.priority() < next.priority() || (job.priority() == next.priority() && has_waited && is_earlier)
     }
 
-    fn end(&self, held: &Job) -> Option<WallMs> {
-        let since = held.ops[held.current()].reserved_at?;
-        let time_s = self.needs(held).time_s;
+    /// Returns when a leased job will have used its requested time, or `None` if it requests no time.
+    fn expected_end(&self, leased: &Job) -> Option<WallMs> {
+        let since = leased.ops[leased.current()].reserved_at?;
+        let time_s = self.needs(leased).time_s;
         (time_s > 0).then(|| WallMs(since.0 + time_s * 1_000))
     }
 

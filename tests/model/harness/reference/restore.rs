@@ -15,7 +15,7 @@ impl Model {
         if restore_point.paused {
             self.paused.insert("".into(), None);
         }
-        self.live_ids(|job| job.held().is_some()).into_iter().for_each(|id| self.lose(id));
+        self.live_ids(|job| job.leased_op().is_some()).into_iter().for_each(|id| self.lose(id));
         self.check_changed_jobs();
         self.wake_all();
         self.update_tenants();

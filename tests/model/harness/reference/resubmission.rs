@@ -102,7 +102,7 @@ impl Model {
         let successes = self.jobs.values().filter(|job| job.status() == Status::Success);
         self.inputs.forgotten.extend(successes.filter(|job| job.spec.unique == spec.unique).map(|job| job.id));
         if self.jobs[id].status().is_final() {
-            return self.take_place(*id, new);
+            return self.set_successor(*id, new);
         }
 
         self.job_mut(*id).replaced_by = Some(new);
@@ -117,7 +117,7 @@ impl Model {
         let holder = self.holder_of(spec.unique.as_ref()).filter(|id| self.inputs.outdated.contains(id));
         let stopping = self.live_ids(|job| {
             let is_replaced = holder.is_some_and(|id| id == job.id || job.replaced_by.is_some());
-            is_replaced && job.spec.unique == spec.unique && job.held().is_some()
+            is_replaced && job.spec.unique == spec.unique && job.leased_op().is_some()
         });
         stopping
             .into_iter()
@@ -135,7 +135,7 @@ impl Model {
 }
 
 fn is_updatable(job: &Job) -> bool {
-    !job.status().is_final() && job.held().is_none() && !job.is_suspended(Suspension::OnHold) && !job.is_in_doubt()
+    !job.status().is_final() && job.leased_op().is_none() && !job.is_suspended(Suspension::OnHold) && !job.is_in_doubt()
 }
 
 struct List<'a> {
@@ -186,7 +186,7 @@ impl List<'_> {
                 let job = self.job(at).filter(|job| !outdated.contains(&job.id))?;
                 let needs_user = job.status().is_final() || job.is_suspended(Suspension::OnHold) || job.is_in_doubt();
                 let is_written = spec.revision.is_none() && !spec.unique.as_deref().is_some_and(is_derived);
-                let has_run = job.status().is_final() || job.held().is_some() || job.current() > 0;
+                let has_run = job.status().is_final() || job.leased_op().is_some() || job.current() > 0;
                 let can_repeat = (job.status() == Status::Success || !needs_user) && !(is_written && has_run);
                 (can_repeat && self.has_other_inputs(at, spec, job, &outdated)).then_some(job.id)
             });

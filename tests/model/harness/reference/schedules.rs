@@ -255,9 +255,9 @@ fn check_definition(definition: &Definition) -> Result<(), Refusal> {
         Refusal::Invalid { field, .. } => invalid(format!("spec.{field}")),
         other => other,
     })?;
-    let wrong = None
+    let invalid_field = None
         .or(matches!(spec.when, StartTime::RunAt(_)).then_some("run_at_ms"))
         .or(spec.ops.iter().any(|op| !op.depends.is_empty()).then_some("depends"))
         .or(spec.batch_name.is_some().then_some("as"));
-    wrong.map_or(Ok(()), |field| Err(invalid(format!("spec.{field}"))))
+    invalid_field.map_or(Ok(()), |field| Err(invalid(format!("spec.{field}"))))
 }

@@ -80,7 +80,7 @@ impl Model {
 
     /// Returns what the long poll of a remote holder says about its job.
     pub fn stop_request(&self, job: &Job) -> Option<StopRequest> {
-        let (op, lease) = job.held().filter(|(_, lease)| lease.leader_term.is_none())?;
+        let (op, lease) = job.leased_op().filter(|(_, lease)| lease.leader_term.is_none())?;
         let is_paused = self.is_paused(&job.spec.queue) || self.paused_workers.contains(&*lease.worker);
         let is_recalled = job.is_prefetched() && (is_paused || lease.hold_after || lease.cancel_after);
         (job.ops[op].cancel_signal().map(StopRequest::Canceled))

@@ -18,7 +18,7 @@ use super::{
     job::{Job, Op, OpStatus},
     plan::Plan,
     rejections::invalid,
-    validation::{allow, too_many_jobs, wrong_policy, wrong_scheduling},
+    validation::{invalid_policy, invalid_scheduling, reject_if_invalid, too_many_jobs},
     wait::Wait,
 };
 
@@ -38,7 +38,7 @@ impl Model {
     ) -> CommandResponse {
         match self.drained() {
             Some(drained) => CommandResponse::Refused(drained),
-            None => match allow(too_many_jobs(jobs.len())) {
+            None => match reject_if_invalid(too_many_jobs(jobs.len())) {
                 Ok(()) if self.lacks_environment(jobs) => CommandResponse::Refused(Refusal::EnvironmentGone),
                 Ok(()) => CommandResponse::Submitted(submit(self)),
                 Err(refusal) => CommandResponse::Refused(refusal),
@@ -300,7 +300,7 @@ fn bad_field(spec: &Spec) -> Option<&'static str> {
     if !is_queue_name(&spec.queue) {
         return Some("queue");
     }
-    wrong_policy(spec).or((spec.ops.is_empty() || spec.ops.len() > 100).then_some("ops")).or(wrong_scheduling(spec))
+    invalid_policy(spec).or((spec.ops.is_empty() || spec.ops.len() > 100).then_some("ops")).or(invalid_scheduling(spec))
 }
 
 pub(super) fn is_queue_name(name: &str) -> bool {

@@ -25,7 +25,7 @@ enum Retention {
 }
 
 fn cluster_deadline(job: &Job) -> Option<ClusterMs> {
-    job.held().map_or(job.wait.next_expiry(), |(_, lease)| lease.deadline)
+    job.leased_op().map_or(job.wait.next_expiry(), |(_, lease)| lease.deadline)
 }
 
 fn time_to_run(job: &Job) -> Option<WallMs> {
@@ -75,7 +75,7 @@ impl Model {
     }
 
     fn expire(&mut self, id: JobId) {
-        if self.jobs[&id].held().is_some() {
+        if self.jobs[&id].leased_op().is_some() {
             self.lose(id);
             self.check_changed_jobs();
         }
@@ -102,7 +102,7 @@ impl Model {
             let is_recent = (now / MINUTE_MS).checked_sub(end.0 / MINUTE_MS).is_some_and(|minutes| minutes <= 1);
             recent += usize::from(is_recent && !job.archived);
             let action = match (job.archived, exceeds(archive_after), exceeds(delete_after)) {
-                (true, _, true) if !self.inputs.spared.contains(&job.id) => Retention::DeleteArchived,
+                (true, _, true) if !self.inputs.exempt_from_deletion.contains(&job.id) => Retention::DeleteArchived,
                 (false, true, true) => Retention::DeleteDirectly,
                 (false, true, false) => Retention::Archive,
                 _ => continue,
@@ -128,7 +128,7 @@ impl Model {
     /// according to its spec. If the holder was told to stop, the attempt has timed out or was killed instead.
     pub(super) fn lose(&mut self, id: JobId) {
         let job = self.job_mut(id);
-        let (op, lease) = job.held().expect("the job has a lease");
+        let (op, lease) = job.leased_op().expect("the job has a lease");
         let lease = &lease.clone();
         if job.has_timed_out() {
             self.effects.leases_ended.insert((id, lease.id));

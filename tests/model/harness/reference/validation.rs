@@ -28,57 +28,58 @@ const CHECKPOINT_BYTES: usize = 256 << 10;
 /// Binary data is sent in an object as base64, which is a third longer.
 const CHECKPOINT_JSON_BYTES: usize = CHECKPOINT_BYTES.div_ceil(3) * 4 + 16;
 
-pub type Field = Option<&'static str>;
+/// The name of the first field that exceeds a limit, if any does.
+pub type InvalidField = Option<&'static str>;
 
-pub fn allow(wrong: Field) -> Result<(), Refusal> {
-    wrong.map_or(Ok(()), |field| Err(invalid(field)))
+pub fn reject_if_invalid(invalid_field: InvalidField) -> Result<(), Refusal> {
+    invalid_field.map_or(Ok(()), |field| Err(invalid(field)))
 }
 
-fn over(field: &'static str, length: usize, max: usize) -> Field {
+fn length_exceeds(field: &'static str, length: usize, max: usize) -> InvalidField {
     (length > max).then_some(field)
 }
 
-fn long(field: &'static str, text: Option<&str>, max: usize) -> Field {
-    over(field, text.map_or(0, str::len), max)
+fn text_exceeds(field: &'static str, text: Option<&str>, max: usize) -> InvalidField {
+    length_exceeds(field, text.map_or(0, str::len), max)
 }
 
 /// Returns the field if its text is too long.
-pub fn wrong_text(field: &'static str, text: Option<&str>) -> Field {
-    long(field, text, TEXT_BYTES)
+pub fn invalid_text(field: &'static str, text: Option<&str>) -> InvalidField {
+    text_exceeds(field, text, TEXT_BYTES)
 }
 
-fn more(field: &'static str, number: u64, max: u64) -> Field {
+fn number_exceeds(field: &'static str, number: u64, max: u64) -> InvalidField {
     (number > max).then_some(field)
 }
 
-fn wrong_priority(priority: Option<Priority>) -> Field {
-    more("priority", priority.unwrap_or_default().0.unsigned_abs(), EXACT)
+fn invalid_priority(priority: Option<Priority>) -> InvalidField {
+    number_exceeds("priority", priority.unwrap_or_default().0.unsigned_abs(), EXACT)
 }
 
 /// Returns the first policy, timing or placement field of a job that exceeds its limit.
-pub fn wrong_policy(spec: &Spec) -> Field {
+pub fn invalid_policy(spec: &Spec) -> InvalidField {
     let policy = &spec.policy;
     let needs = spec.needs.unwrap_or_default();
     let when = match spec.when {
         StartTime::Now => None,
-        StartTime::Delay(ms) => more("delay_ms", ms, TEN_YEARS_MS),
-        StartTime::RunAt(at) => more("run_at_ms", at.0, EXACT),
+        StartTime::Delay(ms) => number_exceeds("delay_ms", ms, TEN_YEARS_MS),
+        StartTime::RunAt(at) => number_exceeds("run_at_ms", at.0, EXACT),
     };
-    wrong_priority(spec.priority)
-        .or_else(|| wrong_needs(&needs))
-        .or_else(|| wrong_text("on_failure_run", policy.on_failure.command().map(|command| &**command)))
-        .or_else(|| more("retries", policy.retries.into(), RETRIES.into()))
-        .or_else(|| more("lost_limit", policy.lost_limit.into(), RETRIES.into()))
-        .or_else(|| more("backoff.base_ms", policy.backoff_base_ms, TEN_YEARS_MS))
-        .or_else(|| more("backoff.cap_ms", policy.backoff_cap_ms, TEN_YEARS_MS))
-        .or_else(|| more("no_retry_after_ms", policy.no_retry_after_ms.unwrap_or(0), TEN_YEARS_MS))
+    invalid_priority(spec.priority)
+        .or_else(|| invalid_needs(&needs))
+        .or_else(|| invalid_text("on_failure_run", policy.on_failure.command().map(|command| &**command)))
+        .or_else(|| number_exceeds("retries", policy.retries.into(), RETRIES.into()))
+        .or_else(|| number_exceeds("lost_limit", policy.lost_limit.into(), RETRIES.into()))
+        .or_else(|| number_exceeds("backoff.base_ms", policy.backoff_base_ms, TEN_YEARS_MS))
+        .or_else(|| number_exceeds("backoff.cap_ms", policy.backoff_cap_ms, TEN_YEARS_MS))
+        .or_else(|| number_exceeds("no_retry_after_ms", policy.no_retry_after_ms.unwrap_or(0), TEN_YEARS_MS))
         .or_else(|| (!LEASE_MS.contains(&policy.lease_ms)).then_some("lease_ms"))
-        .or_else(|| more("grace_s", policy.grace_ms.unwrap_or(0), 86_400_000))
+        .or_else(|| number_exceeds("grace_s", policy.grace_ms.unwrap_or(0), 86_400_000))
         .or(when)
 }
 
 /// Returns the first invalid field among a job's named resources, rates and failure limit.
-pub fn wrong_scheduling(spec: &Spec) -> Field {
+pub fn invalid_scheduling(spec: &Spec) -> InvalidField {
     let splits_gpus = spec.resources.get("gpu").is_some_and(|milli| *milli > 1_000 && !milli.is_multiple_of(1_000));
     (splits_gpus.then_some("resources.gpu"))
         .or(spec.rates.values().any(|rate| !is_valid_rate(*rate)).then_some("limits"))
@@ -89,59 +90,62 @@ pub fn is_valid_rate(rate: Rate) -> bool {
     rate.count > 0 && (1..=31 * 86_400_000).contains(&rate.per_ms)
 }
 
-fn wrong_needs(needs: &Needs) -> Field {
-    more("needs.cores", needs.cores_milli.into(), 4_096_000)
-        .or_else(|| more("needs.ram_mb", needs.ram_mb, RAM_MB))
-        .or_else(|| more("needs.disk_mb", needs.disk_mb, 1 << 40))
-        .or_else(|| more("needs.time_s", needs.time_s, TEN_YEARS_S))
+fn invalid_needs(needs: &Needs) -> InvalidField {
+    number_exceeds("needs.cores", needs.cores_milli.into(), 4_096_000)
+        .or_else(|| number_exceeds("needs.ram_mb", needs.ram_mb, RAM_MB))
+        .or_else(|| number_exceeds("needs.disk_mb", needs.disk_mb, 1 << 40))
+        .or_else(|| number_exceeds("needs.time_s", needs.time_s, TEN_YEARS_S))
 }
 
-pub fn wrong_request(command: &Command) -> Field {
+pub fn invalid_request(command: &Command) -> InvalidField {
     match command {
-        Command::Priority { priority, .. } if wrong_priority(Some(*priority)).is_some() => Some("priority"),
+        Command::Priority { priority, .. } if invalid_priority(Some(*priority)).is_some() => Some("priority"),
         Command::Cancel { ids, reason, .. } | Command::Bury { ids, reason } => {
-            over("ids", ids.len(), MANY).or_else(|| long("reason", reason.as_deref(), TEXT_BYTES))
+            length_exceeds("ids", ids.len(), MANY).or_else(|| text_exceeds("reason", reason.as_deref(), TEXT_BYTES))
         }
         Command::Kick { ids } | Command::Priority { ids, .. } | Command::Archive { ids } | Command::Delete { ids } => {
-            over("ids", ids.len(), MANY)
+            length_exceeds("ids", ids.len(), MANY)
         }
-        Command::Leases { items, .. } => over("items", items.len(), MANY),
-        Command::Drain { reason, .. } => long("reason", reason.as_deref(), TEXT_BYTES),
-        Command::Autoarchive(which) => (!(1..=MANY).contains(&(which.limit as usize))).then_some("limit"),
+        Command::Leases { items, .. } => length_exceeds("items", items.len(), MANY),
+        Command::Drain { reason, .. } => text_exceeds("reason", reason.as_deref(), TEXT_BYTES),
+        Command::Autoarchive(autoarchive) => (!(1..=MANY).contains(&(autoarchive.limit as usize))).then_some("limit"),
         _ => None,
     }
 }
 
-pub fn too_many_jobs(jobs: usize) -> Field {
-    over("jobs", jobs, MANY)
+pub fn too_many_jobs(jobs: usize) -> InvalidField {
+    length_exceeds("jobs", jobs, MANY)
 }
 
-pub fn wrong_claim(claim: &Claim) -> Field {
+pub fn invalid_claim(claim: &Claim) -> InvalidField {
     let wrong_max = !(1..=CLAIM).contains(&(claim.max as usize));
     let wrong_lease = claim.lease_ms.is_some_and(|ms| !LEASE_MS.contains(&ms));
     wrong_max.then_some("max").or(wrong_lease.then_some("lease_ms")).or_else(|| match &claim.wanted {
-        ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => over("queues", queues.len(), CLAIM),
-        ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => over("ids", ids.len(), CLAIM),
+        ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => {
+            length_exceeds("queues", queues.len(), CLAIM)
+        }
+        ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => length_exceeds("ids", ids.len(), CLAIM),
     })
 }
 
-pub fn wrong_call(action: &LeaseAction) -> Field {
+pub fn invalid_call(action: &LeaseAction) -> InvalidField {
     match action {
         LeaseAction::Start { .. } => None,
         LeaseAction::Touch { log, progress, checkpoint, .. } => long_line(log)
-            .or_else(|| long("progress", progress.as_ref().map(|json| &*json.0), TEXT_BYTES))
-            .or_else(|| long("checkpoint", checkpoint.as_ref().map(|json| &*json.0), CHECKPOINT_JSON_BYTES)),
-        LeaseAction::Success { report, .. } | LeaseAction::SuccessKeepingJobs { report, .. } => wrong_report(report),
+            .or_else(|| text_exceeds("progress", progress.as_ref().map(|json| &*json.0), TEXT_BYTES))
+            .or_else(|| text_exceeds("checkpoint", checkpoint.as_ref().map(|json| &*json.0), CHECKPOINT_JSON_BYTES)),
+        LeaseAction::Success { report, .. } | LeaseAction::SuccessKeepingJobs { report, .. } => invalid_report(report),
         LeaseAction::Failure { fail_reason, .. } if fail_reason.is_empty() || fail_reason.len() > NAME_BYTES => {
             Some("fail_reason")
         }
         LeaseAction::Failure { delay_ms, report, .. } => {
-            more("delay_ms", delay_ms.unwrap_or(0), TEN_YEARS_MS).or_else(|| wrong_report(report))
+            number_exceeds("delay_ms", delay_ms.unwrap_or(0), TEN_YEARS_MS).or_else(|| invalid_report(report))
         }
         LeaseAction::Release { delay_ms, reason } | LeaseAction::ReleaseWithCause { delay_ms, reason, .. } => {
-            more("delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| long("reason", reason.as_deref(), TEXT_BYTES))
+            number_exceeds("delay_ms", *delay_ms, TEN_YEARS_MS)
+                .or_else(|| text_exceeds("reason", reason.as_deref(), TEXT_BYTES))
         }
-        LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),
+        LeaseAction::Bury { reason } => text_exceeds("reason", reason.as_deref(), TEXT_BYTES),
         LeaseAction::Record(_)
         | LeaseAction::Suspend(_)
         | LeaseAction::With(
@@ -156,31 +160,31 @@ pub fn wrong_call(action: &LeaseAction) -> Field {
         ) => {
             unreachable!("workflows/ has the tests of steps")
         }
-        LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action),
+        LeaseAction::With(action, LeaseActionModifier::Remove) => invalid_call(action),
         LeaseAction::With(action, LeaseActionModifier::DelayLimit { delay_ms, .. }) => {
-            more("delay_limit.delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| wrong_call(action))
+            number_exceeds("delay_limit.delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| invalid_call(action))
         }
         LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
-            wrong_priority(Some(*priority)).or_else(|| wrong_call(action))
+            invalid_priority(Some(*priority)).or_else(|| invalid_call(action))
         }
     }
 }
 
-fn wrong_report(report: &FinishReport) -> Field {
-    long("error", report.error.as_deref(), TEXT_BYTES)
-        .or_else(|| long("stdout", report.stdout.as_deref(), OUTPUT_BYTES))
-        .or_else(|| long("stderr", report.stderr.as_deref(), OUTPUT_BYTES))
-        .or_else(|| more("wall_ms", report.wall_ms.unwrap_or(0), EXACT))
-        .or_else(|| more("cpu_ms", report.cpu_ms.unwrap_or(0), EXACT))
-        .or_else(|| more("peak_ram_mb", report.peak_ram_mb.unwrap_or(0), EXACT))
+fn invalid_report(report: &FinishReport) -> InvalidField {
+    text_exceeds("error", report.error.as_deref(), TEXT_BYTES)
+        .or_else(|| text_exceeds("stdout", report.stdout.as_deref(), OUTPUT_BYTES))
+        .or_else(|| text_exceeds("stderr", report.stderr.as_deref(), OUTPUT_BYTES))
+        .or_else(|| number_exceeds("wall_ms", report.wall_ms.unwrap_or(0), EXACT))
+        .or_else(|| number_exceeds("cpu_ms", report.cpu_ms.unwrap_or(0), EXACT))
+        .or_else(|| number_exceeds("peak_ram_mb", report.peak_ram_mb.unwrap_or(0), EXACT))
         .or_else(|| long_line(&report.log))
 }
 
-fn long_line(log: &[(Box<str>, Box<str>)]) -> Field {
-    log.iter().find_map(|(_, text)| long("log.text", Some(text), TEXT_BYTES))
+fn long_line(log: &[(Box<str>, Box<str>)]) -> InvalidField {
+    log.iter().find_map(|(_, text)| text_exceeds("log.text", Some(text), TEXT_BYTES))
 }
 
-pub fn wrong_key(key: &IdempotencyKey) -> Field {
+pub fn invalid_key(key: &IdempotencyKey) -> InvalidField {
     let printable = !key.name.chars().any(char::is_control);
     let right = printable && (1..=NAME_BYTES).contains(&key.name.len()) && key.number < 1 << 53;
     (!right).then_some("idempotency-key")

@@ -11,7 +11,7 @@ use super::{Model, Worker, job::Job};
 impl Model {
     /// Returns the obstacles that prevent a live job from running, other than a missing worker.
     pub fn held_by(&self, job: &Job) -> Vec<WaitReason> {
-        if let Some((_, lease)) = job.held() {
+        if let Some((_, lease)) = job.leased_op() {
             return vec![WaitReason::Worker(lease.worker.clone())];
         }
         match (job.wait.suspension, job.wait.start) {

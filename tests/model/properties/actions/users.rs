@@ -64,7 +64,9 @@ pub fn submit_callback(run: &mut Run) {
     let accept = FinalStatuses { success, error: !success, canceled: false };
     let mut callback = spec();
     callback.ops[0].depends.push(Depends { on: JobRef::Group(group.clone()), accept });
-    callback.groups.extend(run.random.random_bool(0.15).then_some(group));
+    if run.random.random_bool(0.15) {
+        callback.groups.insert(group);
+    }
     let user = any_user(run);
     submit(run, user, vec![callback]);
 }

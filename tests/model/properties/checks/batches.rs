@@ -85,7 +85,7 @@ impl SubmittedJobsAreMembers {
                 self.batches.clear();
             }
             Command::ReplaceMembers { replacements, .. } => {
-                replacements.iter().for_each(|it| self.forget_edited(entry.history, it.old));
+                replacements.iter().for_each(|replacement| self.forget_edited(entry.history, replacement.old));
             }
             Command::Edit { id, .. } | Command::EditNeeds { id, .. } => self.forget_edited(entry.history, *id),
             _ => {}
@@ -112,7 +112,9 @@ impl SubmittedJobsAreMembers {
     }
 
     fn record_callback(&mut self, owner: &Arc<str>, spec: &Spec, submitted: &Submitted) {
-        for depends in spec.ops[0].depends.iter().filter(|it| it.accept == ONLY_SUCCESS && !submitted.existed()) {
+        for depends in
+            spec.ops[0].depends.iter().filter(|depends| depends.accept == ONLY_SUCCESS && !submitted.existed())
+        {
             if let JobRef::Group(group) = &depends.on
                 && let Some(batch) = self.batches.get(&(group.clone(), owner.clone()))
             {

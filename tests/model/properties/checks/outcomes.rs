@@ -47,7 +47,7 @@ impl Property for SignalsAreConserved {
             let accepted = job.workflow().map_or(0, |workflow| workflow.signals);
             let steps = entry.api.steps(job.id);
             let consumers =
-                steps.iter().filter(|it| it.step_type == StepType::Signal && it.status == StepStatus::Success);
+                steps.iter().filter(|step| step.step_type == StepType::Signal && step.status == StepStatus::Success);
             let found = consumers.count() as u32 + entry.api.stored_signals(job.id);
             if found != accepted {
                 violations.push(Fault::SignalLost.because(format!("job {} has {found} of {accepted} signals", job.id)));

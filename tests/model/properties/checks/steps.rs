@@ -30,10 +30,11 @@ impl Property for OrphansDoNotStart {
         let now = read_children(entry.api);
         for (parent, before) in &self.before {
             let after = entry.api.children(*parent);
-            for (position, child) in before.iter().enumerate().filter(|(_, it)| it.is_owned && it.is_awaited()) {
+            for (position, child) in before.iter().enumerate().filter(|(_, child)| child.is_owned && child.is_awaited())
+            {
                 if after
                     .get(position)
-                    .is_none_or(|it| matches!(it.step_status, StepStatus::Canceled | StepStatus::Abandoned))
+                    .is_none_or(|child| matches!(child.step_status, StepStatus::Canceled | StepStatus::Abandoned))
                 {
                     self.orphans.insert(child.id);
                 }
