@@ -116,7 +116,9 @@ impl Run<'_> {
         let has_same_jobs = copy.live_jobs().eq(self.replica.live_jobs());
         if is_idle {
             let rows = |replica: &Replica| replica.rows.rows.keys().filter(|key| **key != RowKey::Counters).count();
-            assert!(is_empty && has_same_jobs && rows(&copy) == rows(&self.replica), "{request:?} is not idle");
+            assert!(is_empty, "{request:?} is not idle");
+            assert!(has_same_jobs, "{request:?} is not idle");
+            assert_eq!(rows(&copy), rows(&self.replica), "{request:?} is not idle");
             self.note("idle claim");
         } else if is_empty && !has_same_jobs {
             self.note("claim that only reserves");
@@ -186,7 +188,8 @@ impl Run<'_> {
             return assert!(job.has_failed() || was_told_to_stop, "job {} would run twice", job.id);
         }
         let runs = |job: &Job| (job.current_op().runs().lost, job.current_op().runs().retries_used);
-        assert!(!job.has_failed() && runs(job) == runs(before), "job {} was only {cause:?}", job.id);
+        assert!(!job.has_failed(), "job {} was only {cause:?}", job.id);
+        assert_eq!(runs(job), runs(before), "job {} was only {cause:?}", job.id);
         self.note("harmless release");
     }
 

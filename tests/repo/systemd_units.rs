@@ -26,7 +26,8 @@ fn systemd_units_sandbox_the_node_but_not_the_worker() {
     let unit = read("raftq-worker.service");
     let files: Vec<&str> = unit.lines().filter_map(|line| line.strip_prefix("EnvironmentFile=")).collect();
     assert_eq!(files, ["-/etc/default/raftq", "-/etc/raftq/worker.env"]);
-    assert!(worker["ExecStart"].ends_with(" $RAFTQ_WORKER_FLAGS") && read("default").contains("\nRAFTQ_WORKER_FLAGS="));
+    assert!(worker["ExecStart"].ends_with(" $RAFTQ_WORKER_FLAGS"));
+    assert!(read("default").contains("\nRAFTQ_WORKER_FLAGS="));
     // Each of these settings would prevent switching users or change the file system that commands see.
     let sandboxing = ["NoNewPrivileges", "CapabilityBoundingSet", "SystemCallFilter", "ProtectSystem", "PrivateTmp"];
     assert!(sandboxing.iter().all(|setting| !worker.contains_key(*setting)), "{worker:?}");

@@ -17,24 +17,29 @@ fn workspace_has_one_binary() {
     }
     // Cargo also finds packages outside the workspace.
     let manifest = read("benches/load/Cargo.toml");
-    assert!(manifest.contains("autobins = false") && !manifest.contains("[[bin]]"), "benches/load has a binary");
+    assert!(manifest.contains("autobins = false"), "benches/load has a binary");
+    assert!(!manifest.contains("[[bin]]"), "benches/load has a binary");
 }
 
 #[test]
 fn core_and_its_tests_build_without_rocksdb() {
     let packages = locked_dependencies("raftq-core");
-    assert!(packages.contains("raftq-types") && packages.contains("proptest"), "{packages:?}");
+    assert!(packages.contains("raftq-types"), "{packages:?}");
+    assert!(packages.contains("proptest"), "{packages:?}");
     assert!(!packages.contains("librocksdb-sys"), "{packages:?}");
 }
 
 #[test]
 fn client_builds_without_rocksdb_or_openraft() {
     let packages = locked_dependencies("raftq-client");
-    assert!(packages.contains("raftq-types") && packages.contains("hyper"), "{packages:?}");
-    assert!(!packages.contains("librocksdb-sys") && !packages.contains("openraft"), "{packages:?}");
+    assert!(packages.contains("raftq-types"), "{packages:?}");
+    assert!(packages.contains("hyper"), "{packages:?}");
+    assert!(!packages.contains("librocksdb-sys"), "{packages:?}");
+    assert!(!packages.contains("openraft"), "{packages:?}");
     // Guard against a misspelled name, which would make the assertion above vacuous.
     let server_packages = locked_dependencies("raftq-server");
-    assert!(server_packages.contains("librocksdb-sys") && server_packages.contains("openraft"));
+    assert!(server_packages.contains("librocksdb-sys"));
+    assert!(server_packages.contains("openraft"));
 }
 
 /// The `node` feature of `raftq-common` requires Linux, and every other feature of that crate enables `node`.

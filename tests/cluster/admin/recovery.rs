@@ -113,7 +113,8 @@ fn recover_with_live_worker_runs_each_job_once() {
     session.wait_status(session.submit(&json!({"queue": "remote", "shell": "true"})), "success");
     jobs.iter().for_each(|id| assert_eq!(session.status(*id), "running"));
     let new = other.take();
-    assert!(new.job != old_grant.job && new.lease > old_grant.lease + 1_000_000_000, "{new:?}");
+    assert_ne!(new.job, old_grant.job, "{new:?}");
+    assert!(new.lease > old_grant.lease + 1_000_000_000, "{new:?}");
     other.succeed(&old_grant, json!(null));
 
     fs::write(go, "").expect("written");

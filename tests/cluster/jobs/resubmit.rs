@@ -94,11 +94,8 @@ fn rerun_several_jobs_preserves_dependencies() {
 
     assert_eq!(bash(&cluster, "raftq rerun 3 1 2").stdout, "6\n5\n4\n", "each id stands where its job was named");
     let refused = bash(&cluster, "raftq rerun 1 2 2>&1");
-    assert!(
-        refused.code == 1 && ["job 1: ", "job 2: "].iter().all(|job| refused.stdout.contains(job)),
-        "{}",
-        refused.stdout
-    );
+    assert_eq!(refused.code, 1, "{}", refused.stdout);
+    assert!(["job 1: ", "job 2: "].iter().all(|job| refused.stdout.contains(job)), "{}", refused.stdout);
 
     assert_eq!(
         bash(&cluster, "raftq list 5 6 -o status; touch go; raftq wait 6 >&2; cat ran").stdout,
@@ -117,7 +114,8 @@ fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
     );
     let printed =
         bash(&cluster, "raftq pause default; raftq policy --live-jobs-max 2; raftq --json rerun 1 2 2>&1").stdout;
-    assert!(printed.contains(r#""id":5"#) && printed.contains("queue_full"), "{printed}");
+    assert!(printed.contains(r#""id":5"#), "{printed}");
+    assert!(printed.contains("queue_full"), "{printed}");
 }
 
 #[test]
@@ -203,11 +201,13 @@ fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
     correct_failed_line(&cluster);
     for (old, new) in [(2, 5), (3, 6)] {
         let printed = bash(&cluster, &format!("raftq why {old}")).stdout;
-        assert!(printed.contains(&format!("job {new} takes its place")) && !printed.contains("kick"), "{printed}");
+        assert!(printed.contains(&format!("job {new} takes its place")), "{printed}");
+        assert!(!printed.contains("kick"), "{printed}");
     }
     // Simulate a user who retries every unsuccessful job.
     let kicked = bash(&cluster, "raftq kick 1-6 2>&1");
-    assert!(kicked.code == 1 && kicked.stdout.contains("job 5 has replaced this job"), "{}", kicked.stdout);
+    assert_eq!(kicked.code, 1, "{}", kicked.stdout);
+    assert!(kicked.stdout.contains("job 5 has replaced this job"), "{}", kicked.stdout);
     assert_eq!(bash(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
 }
 
@@ -305,7 +305,8 @@ fn resubmit_list_skips_job_that_failed_by_loss() {
     let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
     bash(&cluster, &format!("{submit}; {lose}; raftq wait 1"));
     let again = bash(&cluster, &format!("{submit} 2>&1; raftq kick 1 >&2; raftq list -o id,status")).stdout;
-    assert!(again.contains("so nothing runs") && again.ends_with("\n1\n1\tqueued\n"), "{again}");
+    assert!(again.contains("so nothing runs"), "{again}");
+    assert!(again.ends_with("\n1\n1\tqueued\n"), "{again}");
 }
 
 #[test]
@@ -345,7 +346,8 @@ fn resubmit_failed_job_with_dependents_warns_of_ignored_depends() {
     bash(&cluster, "raftq submit --unique k --wait -- false; raftq submit -d 1 -- true; raftq submit -q far -- true");
     let printed =
         bash(&cluster, "raftq submit --unique k -d 3 -- true 2>&1; raftq wait 2 >&2; raftq list 2 -o status").stdout;
-    assert!(printed.contains("keeps its own depends") && printed.ends_with("\n1\nsuccess\n"), "{printed}");
+    assert!(printed.contains("keeps its own depends"), "{printed}");
+    assert!(printed.ends_with("\n1\nsuccess\n"), "{printed}");
 }
 
 #[test]
@@ -444,10 +446,8 @@ fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
     assert_eq!(bash(&cluster, &list("true", 0, "")).stdout, before);
 
     let printed = bash(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
-    assert!(
-        printed.contains("line 2: depends: a line that this job depends on was rejected") && printed.ends_with(before),
-        "{printed}"
-    );
+    assert!(printed.contains("line 2: depends: a line that this job depends on was rejected"), "{printed}");
+    assert!(printed.ends_with(before), "{printed}");
 
     let corrected = bash(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
     assert_eq!(corrected.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
@@ -523,7 +523,8 @@ fn resubmit_with_inserted_line_makes_next_batch_wait_for_it() {
 fn resubmit_job_on_hold_warns_of_ignored_depends() {
     let b = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
     let (_, printed) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
-    assert!(printed.starts_with("1\n3\n2\n") && printed.contains("keeps its own depends"), "{printed}");
+    assert!(printed.starts_with("1\n3\n2\n"), "{printed}");
+    assert!(printed.contains("keeps its own depends"), "{printed}");
 }
 
 #[test]
@@ -561,9 +562,11 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     );
 
     let printed = bash(&cluster, &list("echo part >> ran")).stdout;
-    assert!(printed.starts_with("3\n4\n") && printed.contains("1 failed job outside this list (1)"), "{printed}");
+    assert!(printed.starts_with("3\n4\n"), "{printed}");
+    assert!(printed.contains("1 failed job outside this list (1)"), "{printed}");
     let live = bash(&cluster, "raftq kick 2 2>&1");
-    assert!(live.code != 0 && live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
+    assert_ne!(live.code, 0, "{}", live.stdout);
+    assert!(live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
 
     assert_eq!(
         bash(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,

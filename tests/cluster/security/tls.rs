@@ -41,7 +41,8 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     ] {
         let arguments = [&flags[..], &["--timeout", "2s", "submit", "-q", "build", "--", "true"]].concat();
         let (ended, printed) = Process::stderr(&cluster, &arguments);
-        assert!(ended == Some(code) && printed.contains(expected), "{flags:?}: {ended:?} {printed}");
+        assert_eq!(ended, Some(code), "{flags:?}: {ended:?} {printed}");
+        assert!(printed.contains(expected), "{flags:?}: {ended:?} {printed}");
     }
 }
 

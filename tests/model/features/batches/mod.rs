@@ -38,7 +38,8 @@ fn delete_failed_members_by_retention_keeps_outcome() {
     [first, second].into_iter().for_each(|id| replica.run_to_failure(id));
 
     replica.advance(120_000);
-    assert!(replica.spec(first).is_none() && replica.spec(second).is_none());
+    assert!(replica.spec(first).is_none());
+    assert!(replica.spec(second).is_none());
 
     let callbacks = replica.submit_callbacks();
     replica.reload();

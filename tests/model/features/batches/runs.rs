@@ -32,14 +32,16 @@ fn start_batch_beside_failed_batch_leaves_that_batch_repairable() {
     replica.run_to_failure(failed);
     replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
     replica.reload();
-    assert_eq!((replica.counts().total(), replica.counts().outcome()), (0, Some(Status::Success)));
+    assert_eq!(replica.counts().total(), 0);
+    assert_eq!(replica.counts().outcome(), Some(Status::Success));
     let new = replica.submit(member());
     replica.run_to_success(new);
     assert_eq!(replica.outcome_for_new_callback(), Status::Queued);
 
     replica.accept(Command::Kick { ids: vec![failed] });
     replica.run_to_success(failed);
-    assert_eq!((replica.status(old_callback), replica.results(Some(old_callback))), (Status::Queued, vec![failed]));
+    assert_eq!(replica.status(old_callback), Status::Queued);
+    assert_eq!(replica.results(Some(old_callback)), vec![failed]);
     assert_eq!(replica.results(None), [new]);
 }
 
@@ -60,7 +62,8 @@ fn submit_from_later_runs_after_halted_run_is_unaffected() {
         let callbacks = [Status::Success, Status::Error].map(|status| replica.submit(from(run, callback(status))));
         replica.run_to_success(work);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
-        assert_eq!((replica.results(Some(callbacks[0])), replica.counts().total()), (vec![work], 1));
+        assert_eq!(replica.results(Some(callbacks[0])), vec![work]);
+        assert_eq!(replica.counts().total(), 1);
     }
 }
 
@@ -81,7 +84,8 @@ fn submit_from_retried_run_continues_its_batch_although_another_run_overlaps() {
     let second = replica.submit(from(run, member()));
     let on_success = replica.submit(from(run, callback(Status::Success)));
 
-    assert_eq!((replica.results(Some(on_success)), replica.results(None)), (vec![first, second], vec![child]));
+    assert_eq!(replica.results(Some(on_success)), vec![first, second]);
+    assert_eq!(replica.results(None), vec![child]);
 }
 
 #[test]
@@ -93,7 +97,8 @@ fn submit_callback_from_run_without_jobs_has_no_inputs_unless_another_schedule_f
     for (schedule, inputs) in [("report", vec![work]), ("nightly", vec![])] {
         let run = start_run(&mut replica, schedule);
         let on_success = replica.submit(from(run, callback(Status::Success)));
-        assert_eq!((replica.status(on_success), replica.results(Some(on_success))), (Status::Queued, inputs));
+        assert_eq!(replica.status(on_success), Status::Queued);
+        assert_eq!(replica.results(Some(on_success)), inputs);
     }
 }
 
@@ -110,7 +115,8 @@ fn submit_from_runs_with_tokens_of_other_users_starts_a_batch_for_each_run_and_u
     let on_success = submit(&mut replica, &bob, from(run, callback(Status::Success)));
     replica.run_to_failure(unrelated);
     replica.run_to_success(work);
-    assert_eq!((replica.status(on_success), replica.results(Some(on_success))), (Status::Queued, vec![work]));
+    assert_eq!(replica.status(on_success), Status::Queued);
+    assert_eq!(replica.results(Some(on_success)), vec![work]);
 }
 
 #[test]
@@ -134,7 +140,8 @@ fn run_outcome_outlives_its_batch_until_newer_runs_displace_it() {
         replica.accept(Command::Delete { ids: vec![replica.last_job()] });
     }
     let history = replica.state.run_history(&replica.rows, &name);
-    assert_eq!((history.count, history.recent.len()), (RUNS_KEPT, RECENT_RUNS));
+    assert_eq!(history.count, RUNS_KEPT);
+    assert_eq!(history.recent.len(), RECENT_RUNS);
     assert_eq!(history.unknown_through, Some(WallMs(0)));
 
     replica.accept(Command::Schedule(ScheduleChange::Remove { name }));
@@ -156,7 +163,8 @@ fn submit_from_continued_run_joins_its_batch_and_decides_its_outcome() {
     let failed = replica.last_job();
     replica.run_to_failure(failed);
     let summary = replica.state.schedule_run(&replica.rows, run).expect("the run is recorded");
-    assert_eq!((summary.state, summary.batches.jobs), (JobState::Failed, 3));
+    assert_eq!(summary.state, JobState::Failed);
+    assert_eq!(summary.batches.jobs, 3);
 }
 
 #[test]
