@@ -53,7 +53,7 @@ fn answer(request: &str) -> (u16, Value) {
 /// Starts a mock node. Returns its address and a channel that receives the body of each request.
 fn node() -> (String, Receiver<Value>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("bound").to_string();
+    let address = listener.local_addr().expect("the listener is bound").to_string();
     let (request_sender, bodies) = channel();
     thread::spawn(move || {
         for stream in listener.incoming().map_while(Result::ok) {
@@ -112,12 +112,12 @@ const _: fn(JobParts) = |JobParts {
 #[test]
 fn released_program_compiles_and_works() {
     let (address, bodies) = node();
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(async {
-        let program = program::Program::new(address).expect("an address");
-        assert_eq!(program.submit().await.expect("submitted"), [JobId(1), JobId(2)]);
+        let program = program::Program::new(address).unwrap();
+        assert_eq!(program.submit().await.unwrap(), [JobId(1), JobId(2)]);
         assert_eq!(
-            bodies.recv().expect("a request"),
+            bodies.recv().unwrap(),
             json!({"jobs": [
                 {"queue": "etl", "name": "nightly", "groups": ["reports"], "priority": -10, "needs": {"cores": 1.5, "ram_mb": 500, "disk_mb": 0, "time_s": 0},
                  "on_failure": "error", "retries": 2, "backoff": {"base_ms": 1000}, "meta": {"team": "a"}, "argv": ["./extract"], "cwd": "/srv", "timeout_s": 60},
@@ -125,9 +125,9 @@ fn released_program_compiles_and_works() {
             "a node of that version refuses fields that it does not know"
         );
 
-        assert_eq!(program.work().await.expect("worked"), 2);
-        assert_eq!(program.operate().await.expect("operated"), "(true, 3, true, 4, 1)");
-        assert_eq!(program.schedule().await.expect("scheduled").every_ms, Some(5000));
+        assert_eq!(program.work().await.unwrap(), 2);
+        assert_eq!(program.operate().await.unwrap(), "(true, 3, true, 4, 1)");
+        assert_eq!(program.schedule().await.unwrap().every_ms, Some(5000));
         assert_eq!(program.look(7).await, "not_found: there is no job 7");
     });
     assert_eq!(program::verb(&BulkDo::Verb("kick".into()), &BulkAnswer::default()), "kick 0");

@@ -28,7 +28,7 @@ fn documented_failure_reasons_match_the_code() {
     compare("docs/reference/worker-protocol.md, Reasons", known, listed);
 
     for reason in FailureReason::all() {
-        let row = rows.iter().find(|row| row[0] == reason.as_str()).expect("listed");
+        let row = rows.iter().find(|row| row[0] == reason.as_str()).unwrap();
         let says_no = row[2].starts_with("no retry") || row[2].starts_with("as `release`");
         assert_eq!(says_no, !reason.is_retryable(), "{row:?}");
     }
@@ -119,7 +119,7 @@ fn documented_configuration_keys_match_the_parser() {
 fn documented_timers_match_the_profiles() {
     for row in table("docs/reference/configuration.md", "Timers") {
         let text = format!("id = 1\ndata_dir = \"d\"\napi = \"a:1\"\npeer = \"a:2\"\n[raft]\nprofile = \"{}\"", row[0]);
-        let config = load(&text).expect("valid");
+        let config = load(&text).unwrap();
         let timing = config.timing;
         let known = [timing.heartbeat_ms, timing.election_min_ms, timing.election_max_ms, config.pool.timeout_ms];
         assert_eq!(known.map(Some), [1, 2, 3, 4].map(|at| row.get(at).map(|cell| number(cell))), "{row:?}");
@@ -195,7 +195,7 @@ fn keys_of(header: &str) -> Vec<String> {
 fn load(text: &str) -> Result<Config, String> {
     let directory = tempfile::tempdir().expect("a directory");
     let path = directory.path().join("node.toml");
-    fs::write(&path, text).expect("written");
+    fs::write(&path, text).expect("the file is writable");
     Config::load(&path, Overrides::default()).map_err(|error| error.to_string())
 }
 

@@ -63,7 +63,7 @@ fn openapi_is_compatible_with_each_release() {
     let today = document(&root().join("src/api/openapi.json"));
     let mut broken = Vec::new();
     for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
-        let release = release.expect("a folder").path();
+        let release = release.unwrap().path();
         let name = release.file_name().unwrap_or_default().to_string_lossy();
         broken.extend(differences(&name, &document(&release.join("openapi.json")), &today));
     }
@@ -200,7 +200,7 @@ fn document(path: &Path) -> Value {
 
 /// Parses a document, inlines its references and removes its documentation.
 fn parse(text: &str) -> Value {
-    let mut document: Value = serde_json::from_str(text).expect("JSON");
+    let mut document: Value = serde_json::from_str(text).expect("the text is JSON");
     drop_texts(&mut document);
     let components = json!({ "components": document["components"].take() });
     put_in_place(&mut document, &components);

@@ -40,7 +40,7 @@ fn version_supports_the_newest_level() {
 fn upgrade_page_lists_the_level_of_each_version() {
     let page = fs::read_to_string(root().join("docs/operations/upgrades.md")).expect("the file exists");
     let releases = fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases");
-    let files = releases.map(|release| release.expect("a folder").path().join("version"));
+    let files = releases.map(|release| release.unwrap().path().join("version"));
     let versions = files.map(|file| fs::read_to_string(file).expect("each release has a number"));
 
     for version in versions.chain([env!("CARGO_PKG_VERSION").to_owned()]) {
@@ -62,7 +62,7 @@ fn internal_crates_require_exactly_this_version() {
 fn version_is_newer_than_each_release() {
     let today = parse(env!("CARGO_PKG_VERSION"));
     for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
-        let file = release.expect("a folder").path().join("version");
+        let file = release.unwrap().path().join("version");
         let released = parse(&fs::read_to_string(&file).expect("each release has a number"));
         assert!(released < today, "{} is not older than {today:?}: raise it in Cargo.toml", file.display());
     }

@@ -29,7 +29,7 @@ fn restore_with_configuration_files_from_after_a_replacement_succeeds() {
     raftq_ok(&new, &["cluster", "restore", text(&file)]);
     new.settle();
     let members = new.status(new.node(4))["members"].clone();
-    let ids: Vec<&Value> = members.as_array().expect("a list").iter().map(|member| &member["id"]).collect();
+    let ids: Vec<&Value> = members.as_array().unwrap().iter().map(|member| &member["id"]).collect();
     assert_eq!(ids, [1, 2, 4]);
 }
 
@@ -82,8 +82,8 @@ fn promise_02_and_03_hold_across_the_restore_of_a_backup_taken_under_load() {
     assert_eq!(again.job, grant.job);
     assert!(again.lease > grant.lease + 1_000_000_000);
     let next = session.submit(&session.task(1));
-    assert_eq!(next, restored["last_job"].as_u64().expect("a number") + 1);
-    assert!(next > holds["last_job"].as_u64().expect("a number") + 1_000_000_000);
+    assert_eq!(next, restored["last_job"].as_u64().unwrap() + 1);
+    assert!(next > holds["last_job"].as_u64().unwrap() + 1_000_000_000);
 
     // The restored cluster works like any other.
     new.kill_leader();
@@ -146,7 +146,7 @@ fn restore_with_unreachable_or_initialized_member_is_rejected() {
     new.client_of(new.node(1)).call(call).assert_error(415, "unsupported_media_type");
     new.client().call(Call::post("/v1/cluster/init", &json!({}))).ok();
     new.settle();
-    let bytes = fs::read(&file).expect("readable");
+    let bytes = fs::read(&file).unwrap();
     let call = Call::post("/v1/cluster/restore", &json!({})).raw(bytes);
     let call = call.replacing("content-type", "application/octet-stream");
     new.client().call(call).assert_error(409, "conflict");
@@ -252,12 +252,12 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     assert_eq!(progress(), None, "it was sent, but nobody has a copy where it should be");
 
     let old = cluster.directory().join("kept/raftq-2026-01-02T030405Z.raftq");
-    fs::write(&old, "old").expect("writable");
-    fs::write(old.with_extension("raftq.partial"), "cut short").expect("writable");
-    fs::write(old.with_file_name("mine.raftq"), "mine").expect("writable");
+    fs::write(&old, "old").unwrap();
+    fs::write(old.with_extension("raftq.partial"), "cut short").unwrap();
+    fs::write(old.with_file_name("mine.raftq"), "mine").unwrap();
     let created = raftq_ok(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
     assert_eq!(created.json()["deleted"].as_array().map(Vec::len), Some(2), "{created:?}");
-    assert_eq!(fs::read_dir(old.parent().expect("kept")).expect("the file exists").count(), 2, "the new one, and mine");
+    assert_eq!(fs::read_dir(old.parent().unwrap()).expect("the file exists").count(), 2, "the new one, and mine");
     verified(&cluster, &cluster.directory().join("copy.raftq"));
     let confirmed = progress();
     assert!(confirmed.is_some());
@@ -329,13 +329,13 @@ fn verified(cluster: &Cluster, file: &Path) -> Value {
 
 /// Checks that `verify` and `restore` reject corrupt files, and that the nodes remain uninitialized.
 fn damaged_files_are_refused(cluster: &Cluster, file: &Path) {
-    let whole = fs::read(file).expect("readable");
+    let whole = fs::read(file).expect("the file is readable");
     let mut flipped = whole.clone();
     flipped[whole.len() / 2] ^= 4;
 
     for (name, bytes) in [("flipped", flipped), ("cut", whole[..whole.len() - 9].to_vec()), ("empty", Vec::new())] {
         let damaged: PathBuf = cluster.directory().join(name);
-        fs::write(&damaged, &bytes).expect("writable");
+        fs::write(&damaged, &bytes).expect("the file is writable");
         for command in ["verify", "restore"] {
             let refused = raftq(cluster, &["cluster", command, text(&damaged)]);
             assert_eq!(refused.code, 1, "{command} {name}");

@@ -13,12 +13,12 @@ fn behind_a_balancer() -> Cluster {
     let cluster = Cluster::builder().configure();
     let inner = |node: &Node| format!("{INNER_HOST}:{}", node.api.rsplit(':').next().expect("a port"));
     for node in &cluster.nodes {
-        let text = fs::read_to_string(node.config_path()).expect("written");
+        let text = fs::read_to_string(node.config_path()).expect("the file was written");
         let (own, members) = text.split_once("[[member]]").expect("it has members");
         let with_inner_address = |text: String, member: &Node| text.replace(&member.api, &inner(member));
         let members = cluster.nodes.iter().fold(members.to_owned(), with_inner_address);
         let text = format!("{own}advertise_api = \"{}\"\n\n[[member]]{members}", inner(node));
-        fs::write(node.config_path(), text).expect("writable");
+        fs::write(node.config_path(), text).expect("the file is writable");
     }
     cluster.start_all();
     cluster.settle();

@@ -226,7 +226,7 @@ fn upgrade_on_full_disk_frees_space_or_says_how_much_it_needs() {
         let warnings = site.warnings();
         let missing = warnings.split_once("node 1 needs ").and_then(|(_, rest)| rest.split_once(" MB more"));
         if let Some((megabytes, _)) = missing {
-            disk.set_free(disk.free_bytes() + megabytes.parse::<u64>().expect("a number") * MB);
+            disk.set_free(disk.free_bytes() + megabytes.parse::<u64>().unwrap() * MB);
             within(RECOVERY, || site.is_compact().then_some(()));
         }
         site.is_compact().then_some(())

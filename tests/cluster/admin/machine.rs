@@ -27,16 +27,16 @@ use crate::harness::{Call, Cluster, Node, Process, SETTLE, Session, eventually, 
 fn node_with_unwritable_log_leads_and_runs_commands() {
     let cluster = Cluster::builder().configure();
     let (full, piped) = cluster.nodes.split_first().expect("three nodes");
-    symlink("/dev/full", full.log_path()).expect("linked");
+    symlink("/dev/full", full.log_path()).unwrap();
     let open = |node: &Node| {
-        mkfifo(&node.log_path(), Mode::S_IRUSR | Mode::S_IWUSR).expect("created");
-        File::options().read(true).write(true).open(node.log_path()).expect("opens")
+        mkfifo(&node.log_path(), Mode::S_IRUSR | Mode::S_IWUSR).unwrap();
+        File::options().read(true).write(true).open(node.log_path()).unwrap()
     };
     let mut pipes: Vec<File> = piped.iter().map(open).collect();
     cluster.start_all();
-    pipes.iter_mut().for_each(|pipe| pipe.read_exact(&mut [0; 20]).expect("a beginning"));
+    pipes.iter_mut().for_each(|pipe| pipe.read_exact(&mut [0; 20]).unwrap());
     drop(pipes);
-    cluster.nodes.iter().for_each(|node| fs::remove_file(node.log_path()).expect("removed"));
+    cluster.nodes.iter().for_each(|node| fs::remove_file(node.log_path()).unwrap());
 
     cluster.settle();
     for node in &cluster.nodes {
@@ -55,7 +55,7 @@ fn node_with_unwritable_log_leads_and_runs_commands() {
 #[test]
 fn worker_with_unwritable_log_exits_cleanly() {
     let cluster = Cluster::of_one();
-    symlink("/dev/full", cluster.directory().join("worker.log")).expect("linked");
+    symlink("/dev/full", cluster.directory().join("worker.log")).unwrap();
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote"]);
     let submit = ["submit", "--queue", "remote", "--wait", "--timeout", "30s", "--", "true"];
     assert_eq!(Process::output(&cluster, &submit).0, Some(0));
@@ -72,16 +72,16 @@ fn data_directory_is_private_and_commands_inherit_umask() {
         let line = format!("umask > {}", file.display());
         let submitted = Process::output(&cluster, &["submit", "--wait", "--timeout", "30s", "--shell", &line]);
         assert_eq!(submitted.0, Some(0));
-        fs::read_to_string(file).expect("written")
+        fs::read_to_string(file).unwrap()
     };
-    let own = Command::new("sh").args(["-c", "umask"]).output().expect("a shell").stdout;
-    let own = String::from_utf8(own).expect("text");
+    let own = Command::new("sh").args(["-c", "umask"]).output().unwrap().stdout;
+    let own = String::from_utf8(own).unwrap();
     assert_eq!(umask(), own);
     assert_eq!(open_to_others(&node.data_dir()), Vec::<PathBuf>::new());
 
     let supervisor = fs::read_to_string(format!("/proc/{0}/task/{0}/children", node.pid().expect("it runs")));
     let supervisor = supervisor.expect("Linux tells").trim().parse().expect("it has one child");
-    kill(Pid::from_raw(supervisor), Signal::SIGKILL).expect("killed");
+    kill(Pid::from_raw(supervisor), Signal::SIGKILL).unwrap();
     assert_eq!(umask(), own, "another supervisor was started by a node that has a stricter one");
 
     node.terminate(SETTLE);

@@ -27,7 +27,7 @@ fn add(cluster: &Cluster, node: &Node, more: &[&str]) -> (Option<i32>, String) {
 /// for that timeout. Returns the exit code and the combined output.
 fn run_without_timeout(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
     let code = Process::start(cluster, "command", &[&["--timeout", "10m"], arguments].concat()).ended(SOON);
-    (code, fs::read_to_string(cluster.directory().join("command.log")).expect("readable"))
+    (code, fs::read_to_string(cluster.directory().join("command.log")).expect("the file is readable"))
 }
 
 /// Starts a cluster with one initial member, then adds two voters.
@@ -50,7 +50,7 @@ fn start_without_config_file_serves_and_accepts_members() {
     let home = cluster.directory().join("home");
     let start = |name: &str, node: &Node, more: &[&str]| {
         let command = [&["node", "--api", &node.api, "--peer", &node.peer][..], more].concat();
-        Process::start_with(&cluster, name, &[("XDG_DATA_HOME", home.to_str().expect("text"))], &command)
+        Process::start_with(&cluster, name, &[("XDG_DATA_HOME", home.to_str().unwrap())], &command)
     };
     let _first = start("first", cluster.node(1), &[]);
     cluster.wait_ready(cluster.node(1));
@@ -78,17 +78,17 @@ fn bootstrap_in_old_directory_discards_history_and_backup_time() {
     let point = json!({
         "at": 1_000, "submitted": 7, "succeeded": 7, "failed": 0, "waiting": 0, "oldest_ms": 0, "last_job": 7
     });
-    fs::create_dir_all(node.data_dir()).expect("created");
+    fs::create_dir_all(node.data_dir()).unwrap();
     let charts = json!({"since": 1_000, "year": [point], "day": [point]});
-    fs::write(node.data_dir().join("history.json"), charts.to_string()).expect("written");
-    fs::write(node.data_dir().join("last-backup"), "1000\n").expect("written");
+    fs::write(node.data_dir().join("history.json"), charts.to_string()).unwrap();
+    fs::write(node.data_dir().join("last-backup"), "1000\n").unwrap();
 
     cluster.start_all();
     cluster.settle();
 
     let client = cluster.client_of(node);
     let history = client.get("/v1/stats/history?range=year").ok();
-    assert!(!history["at"].as_array().expect("a list").contains(&json!(1_000)), "{history}");
+    assert!(!history["at"].as_array().unwrap().contains(&json!(1_000)), "{history}");
     let metrics = client.get("/metrics").text;
     assert!(!metrics.contains("raftq_last_backup_seconds 1"), "{metrics}");
 }
@@ -185,7 +185,7 @@ fn start_wiped_initial_member_does_not_bootstrap_second_cluster() {
     let log = founder.log();
     let (_, hint) = log.rsplit_once("expect node 1 with disk ").expect("the log names the missing node");
     assert!(hint.contains("raftq cluster replace 1 NEW_ID --peer"), "{hint}");
-    assert!(log.contains(id.as_str().expect("an id")), "it does not name the cluster");
+    assert!(log.contains(id.as_str().unwrap()), "it does not name the cluster");
     Session::new(&cluster, "q").submit(&json!({"body": "on"}));
 
     // A node that joined later gets the same error, even from a member that has no leader.
@@ -207,7 +207,7 @@ fn server_list_with_two_clusters_prints_warning() {
         let (code, message) = Process::stderr(&single_node, &[&["--server", &servers], command].concat());
         assert_eq!(code, Some(0), "{message}");
         for cluster in [&single_node, &other] {
-            let id = cluster.status(cluster.node(1))["cluster"].as_str().expect("an id").to_owned();
+            let id = cluster.status(cluster.node(1))["cluster"].as_str().unwrap().to_owned();
             assert!(message.contains("different clusters"), "{message}");
             assert!(message.contains(&id), "{message}");
         }
@@ -255,7 +255,7 @@ fn stop_follower_not_needed_for_majority_does_not_wait_for_jobs() {
         cluster.settle();
     }
 
-    fs::write(end, "").expect("writable");
+    fs::write(end, "").unwrap();
     let job = session.wait_status(id, "success");
     assert_eq!(job["attempts"], 1, "{job}");
     assert_eq!(job["lost"], 0, "{job}");
@@ -299,7 +299,7 @@ fn backup_without_leader_suggests_local_flag() {
     let alone = cluster.leader().id;
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(Node::kill);
     let file = cluster.directory().join("backup.raftq");
-    let file = file.to_str().expect("text");
+    let file = file.to_str().unwrap();
 
     let (code, message) = Process::stderr(&cluster, &["--timeout", "4s", "cluster", "backup", "--out", file]);
     assert!(matches!(code, Some(3 | 6)), "{code:?}: {message}");
@@ -307,7 +307,7 @@ fn backup_without_leader_suggests_local_flag() {
 
     let (code, message) = Process::stderr(&cluster, &["--local", "cluster", "backup", "--out", file]);
     assert_eq!(code, Some(0), "{message}");
-    assert!(fs::exists(file).expect("readable"), "{message}");
+    assert!(fs::exists(file).unwrap(), "{message}");
 
     let (code, message) = Process::stderr(&cluster, &["cluster", "status"]);
     assert_eq!(code, Some(3), "{message}");
@@ -327,7 +327,7 @@ fn add_moved_member_updates_its_address() {
     eventually("it is told where it is", SOON, || (add(&cluster, node, &[]).0 == Some(0)).then_some(()));
 
     let members = cluster.status(cluster.leader())["members"].clone();
-    let known = members.as_array().expect("a list").iter().find(|member| member["id"] == moved).expect("a member");
+    let known = members.as_array().unwrap().iter().find(|member| member["id"] == moved).unwrap();
     assert_eq!(known["api"], json!(node.api));
     assert_eq!(known["peer"], json!(node.peer));
     cluster.wait_ready(node);

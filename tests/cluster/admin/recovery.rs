@@ -29,10 +29,10 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     assert!(stderr.contains("--yes"), "{stderr}");
     let (code, printed) = Process::output(&cluster, &["--json", "cluster", "recover", "--yes"]);
     assert_eq!(code, Some(0), "{printed}");
-    let recovered: Value = serde_json::from_str(&printed).expect("JSON");
+    let recovered: Value = serde_json::from_str(&printed).unwrap();
     assert_ne!(recovered["cluster"], old);
     let index = cluster.client_of(survivor).get("/v1/drain").index.expect("every response has an index");
-    assert!(index.starts_with(recovered["cluster"].as_str().expect("text")), "{index}");
+    assert!(index.starts_with(recovered["cluster"].as_str().unwrap()), "{index}");
     jobs.iter().for_each(|id| assert_eq!(session.status(*id), "queued"));
 
     let returning = [cluster.node(2), cluster.node(3)];
@@ -43,14 +43,14 @@ fn recover_after_restart_keeps_jobs_and_stops_returning_members() {
     }
 
     let node = cluster.node(2);
-    fs::rename(node.data_dir(), cluster.directory().join("old")).expect("renamed");
+    fs::rename(node.data_dir(), cluster.directory().join("old")).unwrap();
     node.start_with(&[]);
     eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
     let add = ["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"];
     let (code, stderr) = Process::stderr(&cluster, &add);
     assert_eq!(code, Some(0), "{stderr}");
     cluster.settle();
-    assert_eq!(session.submit(&session.task(1)), recovered["last_job"].as_u64().expect("a number") + 1);
+    assert_eq!(session.submit(&session.task(1)), recovered["last_job"].as_u64().unwrap() + 1);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn recover_on(cluster: &Cluster, survivor: u64) -> Value {
     cluster.nodes.iter().filter(|node| node.id != survivor).for_each(|node| node.kill());
     let (code, printed) = Process::output(cluster, &["--json", "cluster", "recover", "--yes"]);
     assert_eq!(code, Some(0), "{printed}");
-    serde_json::from_str(&printed).expect("JSON")
+    serde_json::from_str(&printed).expect("the text is JSON")
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn recover_with_live_worker_runs_each_job_once() {
     assert!(new.lease > old_grant.lease + 1_000_000_000, "{new:?}");
     other.succeed(&old_grant, json!(null));
 
-    fs::write(go, "").expect("written");
+    fs::write(go, "").unwrap();
     for id in jobs {
         let job = session.wait_status(id, "success");
         assert_eq!(job["ops"][0]["attempts"], 1, "{job}");
@@ -143,7 +143,7 @@ fn recover_on_leader_with_long_pool_timeout_does_not_overlap_pool_commands() {
     recover_on(&cluster, cluster.leader().id);
     assert_eq!(Process::stderr(&cluster, &["resume", "--all"]).0, Some(0));
     session.wait_status(session.submit(&json!({"shell": "true"})), "success");
-    fs::write(go, "").expect("written");
+    fs::write(go, "").unwrap();
     eventually("the job succeeds", SETTLE * 2, || (session.status(id) == "success").then_some(()));
     assert!(!logged().contains("overlap"), "{}", logged());
 }
@@ -184,7 +184,7 @@ fn superseded_members_stay_fenced_until_overridden() {
 
     // Without its stores, a node is new, and the marker no longer applies.
     let node = former[0];
-    ["log", "state"].iter().for_each(|store| fs::remove_dir_all(node.data_dir().join(store)).expect("removed"));
+    ["log", "state"].iter().for_each(|store| fs::remove_dir_all(node.data_dir().join(store)).unwrap());
     node.start_with(&[]);
     eventually("node 2 listens", SETTLE, || cluster.client_of(node).once(&node.api, &Call::get("/healthz")).ok());
     assert!(!node.data_dir().join("superseded").exists());

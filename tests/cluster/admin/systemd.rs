@@ -21,7 +21,7 @@ impl Manager {
         let path = cluster.directory().join("notify");
         let socket = UnixDatagram::bind(&path).expect("a socket can be made");
         socket.set_read_timeout(Some(SETTLE)).expect("a time-out can be set");
-        Self { socket, path: path.to_str().expect("text").to_owned() }
+        Self { socket, path: path.to_str().expect("the path is UTF-8").to_owned() }
     }
 
     fn start(&self, cluster: &Cluster, arguments: &[&str]) -> Process {
@@ -35,7 +35,7 @@ impl Manager {
         loop {
             let length =
                 self.socket.recv(&mut buffer).unwrap_or_else(|error| panic!("{beginnings:?}: {error}: {lines:?}"));
-            let message = std::str::from_utf8(&buffer[..length]).expect("text");
+            let message = std::str::from_utf8(&buffer[..length]).expect("the bytes are UTF-8");
             lines.extend(message.lines().map(str::to_owned));
             if lines.iter().any(|line| beginnings.iter().any(|beginning| line.starts_with(beginning))) {
                 return lines;
@@ -50,7 +50,7 @@ fn node_is_ready_before_there_is_a_leader() {
     let cluster = Cluster::builder().configure();
     let manager = Manager::listen(&cluster);
     let config = cluster.nodes[0].config_path();
-    let node = manager.start(&cluster, &["node", "--init-if-new", "--config", config.to_str().expect("text")]);
+    let node = manager.start(&cluster, &["node", "--init-if-new", "--config", config.to_str().unwrap()]);
     let lines = manager.hear(&["READY=1"]);
     assert!(lines[0].starts_with("EXTEND_TIMEOUT_USEC="), "loading may take time: {lines:?}");
     manager.hear(&["STATUS=cannot initialize the cluster yet"]);
@@ -78,7 +78,7 @@ fn worker_notifies_systemd_of_readiness_and_outages() {
 
     cluster.kill_all();
     // A report times out sooner than a claim, so let the job finish.
-    fs::write(end, "").expect("writable");
+    fs::write(end, "").unwrap();
     manager.hear(&["STATUS=cannot reach"]);
 
     cluster.heal();
@@ -104,7 +104,7 @@ fn sighup_reloads_config_unless_terminal_is_closed() {
         });
     };
     says("node serves");
-    let pid: i32 = fs::read_to_string(&pid).expect("the file exists").trim().parse().expect("a number");
+    let pid: i32 = fs::read_to_string(&pid).expect("the file exists").trim().parse().unwrap();
     kill(Pid::from_raw(pid), Signal::SIGHUP).expect("it runs");
     says("configuration reloaded");
 

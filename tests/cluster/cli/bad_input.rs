@@ -22,8 +22,8 @@ fn start_with_unknown_config_key_reports_the_key() {
 #[test]
 fn start_without_own_member_in_config_fails() {
     let without = |node: &Node| {
-        let text = fs::read_to_string(node.config_path()).expect("readable");
-        fs::write(node.config_path(), text.replacen("id = 1\n", "id = 9\n", 1)).expect("writable");
+        let text = fs::read_to_string(node.config_path()).unwrap();
+        fs::write(node.config_path(), text.replacen("id = 1\n", "id = 9\n", 1)).unwrap();
     };
     refuses_to_start(without, &["9", "member"]);
 }
@@ -117,8 +117,8 @@ fn start_with_data_of_another_cluster_fails_and_changes_nothing() {
 
     first.start();
     assert_eq!(first.wait_exit(SOON).code(), Some(2));
-    let own_id = own_id.as_str().expect("formed");
-    let other_id = other_id.as_str().expect("formed");
+    let own_id = own_id.as_str().unwrap();
+    let other_id = other_id.as_str().unwrap();
     let directory = data_dir.display().to_string();
     assert_says(&first.log(), &[&directory, own_id, other_id, &cluster.node(2).peer, "[[member]]", "cluster replace"]);
     assert_eq!(session.status(id), "queued", "the others go on");
@@ -169,16 +169,16 @@ fn unreadable_store_stops_its_node_and_nothing_is_deleted() {
         let mut flipped = Vec::new();
         let node = cluster.corrupt_follower(|data_dir| {
             let damaged = vital_file(data_dir, store);
-            whole = fs::read(&damaged).expect("readable");
+            whole = fs::read(&damaged).unwrap();
             flipped = whole.iter().map(|byte| byte ^ 0x55).collect();
-            fs::write(damaged, &flipped).expect("writable");
+            fs::write(damaged, &flipped).unwrap();
         });
 
         assert_says(&node.log(), &[store, "cluster replace"]);
         let damaged = vital_file(&node.data_dir(), store);
         assert_eq!(fs::read(&damaged).expect("still there"), flipped, "the unreadable data was modified");
 
-        fs::write(damaged, whole).expect("writable");
+        fs::write(damaged, whole).unwrap();
         cluster.heal();
     }
 }
@@ -358,7 +358,9 @@ fn log_file(log: &Path) -> PathBuf {
 
 /// Searches the store's directory recursively for the MANIFEST, which lists RocksDB's other files.
 fn manifest(below: &Path) -> PathBuf {
-    let entries = fs::read_dir(below).expect("the store is there").map(|entry| entry.expect("readable").path());
+    let entries = fs::read_dir(below)
+        .expect("the store is there")
+        .map(|entry| entry.expect("the directory entry is readable").path());
     let mut paths: Vec<PathBuf> = entries.collect();
     paths.sort();
     let is_manifest =
@@ -375,10 +377,10 @@ type ChangeFormat = fn(&Path, &dyn Fn(u8) -> u8) -> u8;
 fn change_log_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
     /// The offset of the version, which follows the marker at the start of every write.
     const AT: usize = 4;
-    let mut bytes = fs::read(log_file(path)).expect("readable");
+    let mut bytes = fs::read(log_file(path)).expect("the file is readable");
     let original = bytes[AT];
     bytes[AT] = change(original);
-    fs::write(log_file(path), bytes).expect("writable");
+    fs::write(log_file(path), bytes).expect("the file is writable");
     original
 }
 
@@ -392,17 +394,17 @@ fn change_state_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
     let families = families.into_iter().map(|name| (name, options.clone()));
     let store = rocksdb::DB::open_cf_with_opts(&options, path, families).expect("no process has it open");
     let meta = store.cf_handle("meta").expect("every store has this family");
-    let mut record = store.get_cf(meta, KEY).expect("readable").expect("every store has this record");
+    let mut record = store.get_cf(meta, KEY).expect("the store is readable").expect("every store has this record");
     let original = record[AT];
     record[AT] = change(original);
-    store.put_cf(meta, KEY, record).expect("writable");
+    store.put_cf(meta, KEY, record).expect("the store is writable");
     original
 }
 
 fn append(node: &Node, section: &str, line: &str) {
-    let text = fs::read_to_string(node.config_path()).expect("readable");
+    let text = fs::read_to_string(node.config_path()).expect("the file is readable");
     let (before, after) = text.split_once(section).expect("the configuration has this section");
-    fs::write(node.config_path(), format!("{before}{section}{line}{after}")).expect("writable");
+    fs::write(node.config_path(), format!("{before}{section}{line}{after}")).expect("the file is writable");
 }
 
 #[track_caller]

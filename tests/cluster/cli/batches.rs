@@ -15,7 +15,7 @@ fn submit_array_with_follow_prints_output_of_each_index() {
     assert_eq!(sorted_lines(&output), ["index 0", "index 2", "index 4", "index 7"]);
 
     let groups = bash_ok(&cluster, "raftq list -o groups");
-    let first = groups.lines().next().expect("a job");
+    let first = groups.lines().next().unwrap();
     assert!(first.starts_with("array-"), "{groups}");
     assert!(groups.lines().all(|group| group == first), "{groups}");
 }

@@ -103,7 +103,7 @@ impl Client {
         self.send(text.as_bytes());
         self.send(b"\r\n");
         let answer = self.receive().unwrap_or_else(|| panic!("no answer to {text}"));
-        String::from_utf8(answer).expect("text").trim_end_matches("\r\n").to_owned()
+        String::from_utf8(answer).expect("the bytes are UTF-8").trim_end_matches("\r\n").to_owned()
     }
 
     /// Sends the statistics command `text`, and returns the value of `key`.
@@ -221,11 +221,11 @@ fn binary_body_round_trips() {
 
     for body in [&every_byte[..], b"", b"\r\n\r\n", "grüße\0\u{1f600}".as_bytes()] {
         client.send(&[format!("put 0 0 9 {}\r\n", body.len()).as_bytes(), body, b"\r\n"].concat());
-        let inserted = String::from_utf8(client.receive().expect("an answer")).expect("text");
+        let inserted = String::from_utf8(client.receive().unwrap()).unwrap();
         let id = inserted.trim_end().strip_prefix("INSERTED ").expect("the job was taken");
         client.send(b"reserve\r\n");
         let expect = [format!("RESERVED {id} {}\r\n", body.len()).as_bytes(), body, b"\r\n"].concat();
-        assert_eq!(client.receive().expect("an answer"), expect);
+        assert_eq!(client.receive().unwrap(), expect);
     }
 }
 
@@ -297,7 +297,7 @@ fn reserve_after_idempotency_key_eviction_gets_job() {
 
     assert_eq!(busy.request("use rare"), "USING rare");
     assert_eq!(busy.request("put 0 0 9 1\r\nx"), "INSERTED 1101");
-    assert_eq!(waiting.receive().expect("an answer"), b"RESERVED 1101 1\r\nx\r\n");
+    assert_eq!(waiting.receive().unwrap(), b"RESERVED 1101 1\r\nx\r\n");
 }
 
 #[test]
@@ -367,7 +367,7 @@ fn jobs_survive_failover_under_load() {
 fn server_token_applies_to_its_clients() {
     let cluster = Cluster::of_one();
     let ops = create_admin_token(&cluster, cluster.node(1));
-    let ops = [("RAFTQ_TOKEN_FILE", ops.to_str().expect("text"))];
+    let ops = [("RAFTQ_TOKEN_FILE", ops.to_str().unwrap())];
     let create =
         ["token", "create", "clients", "--queue", "default", "--role", "read", "--role", "submit", "--role", "work"];
     let token = save_token(&cluster, "clients", Process::output_with(&cluster, &ops, &create));
@@ -380,7 +380,7 @@ fn server_token_applies_to_its_clients() {
         let process = Process::start_with(&cluster, name, token, &["beanstalkd", "-l", &listen]);
         (process, Client::connect(&socket))
     };
-    let (_gateway, mut client) = connect("known", &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))]);
+    let (_gateway, mut client) = connect("known", &[("RAFTQ_TOKEN_FILE", token.to_str().unwrap())]);
     let put = client.request("put 0 0 60 1\r\nx");
     let id = put.strip_prefix("INSERTED ").expect(&put);
     assert_eq!(client.request("reserve"), format!("RESERVED {id} 1\r\nx"));

@@ -23,7 +23,7 @@ fn bench_with_total_and_keep_stops_at_total_and_retains_jobs() {
     let report = bench(&cluster, &["submit", "--total", "60", "--batch", "10", "--in-flight", "2", "--keep"]);
     assert_eq!(report["runs"][0]["missing"], json!(0), "{report}");
     // Requests that are in flight when the total is reached are also counted.
-    let acknowledged = report["runs"][0]["acknowledged"].as_u64().expect("a number");
+    let acknowledged = report["runs"][0]["acknowledged"].as_u64().unwrap();
     assert!((60..80).contains(&acknowledged), "{report}");
     assert_eq!(live_jobs(&cluster), json!(acknowledged));
 }
@@ -46,7 +46,7 @@ fn bench_reads_pages_and_statistics() {
             &cluster,
             &["read", "--what", workload, "--in-flight", "3", "--duration", "200ms", "--warm-up", "0s"],
         );
-        assert!(report["runs"][0]["jobs_per_s"].as_f64().expect("a number") > 0.0, "{report}");
+        assert!(report["runs"][0]["jobs_per_s"].as_f64().unwrap() > 0.0, "{report}");
     }
 }
 
@@ -60,7 +60,7 @@ fn bench_with_fewer_connections_than_requests_shares_them() {
         assert_eq!(report["runs"][0]["repeats"], 0, "{report}");
     }
     let reads = ["read", "--connections", "2", "--in-flight", "7", "--duration", "200ms", "--warm-up", "0s"];
-    assert!(bench(&cluster, &reads)["runs"][0]["jobs_per_s"].as_f64().expect("a number") > 0.0);
+    assert!(bench(&cluster, &reads)["runs"][0]["jobs_per_s"].as_f64().unwrap() > 0.0);
 }
 
 #[test]
@@ -93,8 +93,7 @@ fn bench_exec_with_failing_commands_exits_after_last_failure() {
 
     let (code, stdout) = Process::output(&cluster, &arguments);
     assert_eq!(code, Some(1), "{stdout}");
-    let report: Value =
-        serde_json::from_str(stdout.lines().find(|line| line.starts_with('{')).expect("a report")).unwrap();
+    let report: Value = serde_json::from_str(stdout.lines().find(|line| line.starts_with('{')).unwrap()).unwrap();
     assert_eq!(report["failed"], json!(5), "it ended by itself, and not by its patience");
     assert_eq!(report["pool_size"], json!(3), "{stdout}");
 

@@ -31,12 +31,12 @@ fn interrupt_wait_reports_that_job_is_still_active() {
     ] {
         let waiting = Process::start(&cluster, name, arguments);
         let running = eventually("the command runs", SOON, || session.client.list("status=running").pop());
-        let id = running["id"].as_u64().expect("an id");
+        let id = running["id"].as_u64().unwrap();
         waiting.await_handler(Signal::SIGINT);
 
         // The process must die from the signal instead of exiting, so that a shell reports 130 and aborts its script.
         assert_eq!(waiting.end_with(Signal::SIGINT, SOON), None);
-        let printed = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("a log");
+        let printed = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).unwrap();
         assert!(
             printed.contains(&format!("raftq: job {id} is still active; to stop it: raftq cancel --kill {id}\n")),
             "{printed}"
@@ -48,7 +48,7 @@ fn interrupt_wait_reports_that_job_is_still_active() {
             std::fs::read_to_string(cluster.directory().join("also.log")).ok()?.contains("987").then_some(())
         });
         assert_eq!(second_wait.end_with(Signal::SIGINT, SOON), None);
-        let printed = std::fs::read_to_string(cluster.directory().join("also.log")).expect("a log");
+        let printed = std::fs::read_to_string(cluster.directory().join("also.log")).unwrap();
         assert!(printed.contains(&format!("raftq: job {id} is still active;")), "{printed}");
 
         session.verb(id, "cancel", json!({"kill": true}));
@@ -59,7 +59,7 @@ fn interrupt_wait_reports_that_job_is_still_active() {
 #[test]
 fn wait_for_command_that_cannot_start_prints_the_cause() {
     let cluster = Cluster::of_one();
-    std::fs::write(cluster.directory().join("dos.sh"), "#!/bin/sh\r\ntrue\r\n").expect("writable");
+    std::fs::write(cluster.directory().join("dos.sh"), "#!/bin/sh\r\ntrue\r\n").unwrap();
     let executable = Command::new("chmod").arg("+x").arg(cluster.directory().join("dos.sh")).status();
     assert!(executable.expect("chmod is there").success());
     for (arguments, why) in [
@@ -89,7 +89,7 @@ fn wait_with_selection_covers_matching_jobs() {
     waiting.await_handler(Signal::SIGINT);
     assert_eq!(raftq(&cluster, &["worker", "-q", "later", "--exit-when-idle"]).code, 0);
     let exit = waiting.ended(SOON);
-    let printed = std::fs::read_to_string(cluster.directory().join("waiting.log")).expect("a log");
+    let printed = std::fs::read_to_string(cluster.directory().join("waiting.log")).unwrap();
     let mut rows: Vec<&str> = printed.lines().filter(|line| !line.starts_with("raftq: ")).collect();
     rows.sort_unstable();
     assert_eq!(exit, Some(0));
@@ -119,7 +119,7 @@ fn failed_command_with_output_file_reports_its_path() {
     for command in [&["why", "1"][..], &["show", "1"], &["show", "1", "--output"], &["watch", "1"]] {
         let output = raftq(&cluster, command);
         assert!(
-            (output.stdout.clone() + &output.stderr).contains(file.to_str().expect("text")),
+            (output.stdout.clone() + &output.stderr).contains(file.to_str().unwrap()),
             "{command:?}: {}{}",
             output.stdout,
             output.stderr
@@ -248,7 +248,7 @@ fn submit_with_timeout_without_wait_suggests_time_limit() {
     assert_eq!(output.stdout, "1\n");
     assert_says(&output, "--time-limit");
 
-    let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).stdout).expect("JSON");
+    let job: Value = serde_json::from_str(&raftq(&cluster, &["show", "1", "--json"]).stdout).unwrap();
     assert_eq!(job["id"], 1);
 
     assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).stderr, "");

@@ -89,9 +89,9 @@ fn lay_out(directory: &Path) {
         ("chain.jsonl", format!("{job}\n{chained}\n{chained}\n")),
         ("lines.txt", "sort a | uniq\n\n# not this one\necho b\n".to_owned()),
     ] {
-        fs::write(directory.join(name), text).expect("written");
+        fs::write(directory.join(name), text).expect("the file is writable");
     }
-    fs::write(directory.join("utf16.jsonl"), utf16).expect("written");
+    fs::write(directory.join("utf16.jsonl"), utf16).expect("the file is writable");
 }
 
 fn ids(session: &Session) -> Vec<Value> {
@@ -103,7 +103,7 @@ fn ids(session: &Session) -> Vec<Value> {
 fn submit_handles_files_pipes_and_flags() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().unwrap();
     lay_out(directory.path());
 
     let mut mismatches = Vec::new();
@@ -124,19 +124,19 @@ fn submit_handles_files_pipes_and_flags() {
 fn submit_records_working_directory() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    let directory = tempfile::tempdir().expect("a directory");
+    let directory = tempfile::tempdir().unwrap();
     let release = directory.path().join("release-1");
     let current = directory.path().join("current");
-    fs::create_dir(&release).expect("created");
-    std::os::unix::fs::symlink(&release, &current).expect("created");
-    fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).expect("written");
+    fs::create_dir(&release).unwrap();
+    std::os::unix::fs::symlink(&release, &current).unwrap();
+    fs::write(release.join("jobs.json"), r#"{"queue": "hold", "argv": ["./work"]}"#).unwrap();
 
     let line = "cd current && raftq submit --file jobs.json && raftq submit -q hold --unique-command -- ./work";
     assert_eq!(run(&cluster, directory.path(), line).code, 0);
     let args = |id: u64| session.job(id)["ops"][0]["args"].clone();
 
     // The job stores the path of the symlink and not its target.
-    let place = current.to_str().expect("text");
+    let place = current.to_str().unwrap();
     assert_eq!(args(1), json!({"argv": ["./work"], "env": {"RAFTQ_SUBMIT_DIR": place}}));
     assert_eq!(args(2), json!({"argv": ["./work"], "cwd": place}));
 

@@ -45,7 +45,7 @@ fn edit_with_set_converts_value_to_field_type() {
         ["edit", &id, "--set", "name=2026", "--set", "env.PORT=8080", "--set", "groups=night", "--set", "retries=2"];
     printed(&cluster, &set);
 
-    let job = Session::new(&cluster, "q").job(id.parse().expect("an id"));
+    let job = Session::new(&cluster, "q").job(id.parse().unwrap());
     assert_eq!(job["name"], "2026");
     assert_eq!(job["groups"], json!(["night"]));
     assert_eq!(job["retries"], 2);
@@ -56,9 +56,9 @@ fn edit_with_set_converts_value_to_field_type() {
 fn run_at_in_seconds_is_converted_to_milliseconds() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    let soon = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs() + 3600;
+    let soon = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 3600;
 
-    let typed = printed(&cluster, &["submit", "--run-at", &soon.to_string(), "--", "true"]).parse().expect("an id");
+    let typed = printed(&cluster, &["submit", "--run-at", &soon.to_string(), "--", "true"]).parse().unwrap();
     let sent = session.submit(&json!({ "queue": "q", "sleep": 1, "run_at_ms": soon }));
 
     for id in [typed, sent] {
@@ -114,9 +114,9 @@ fn invalid_lease_item_does_not_fail_the_batch() {
 fn start_with_utf16_config_succeeds() {
     let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
-    let text = fs::read_to_string(node.config_path()).expect("readable");
+    let text = fs::read_to_string(node.config_path()).unwrap();
     let utf16: Vec<u8> = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-    fs::write(node.config_path(), utf16).expect("writable");
+    fs::write(node.config_path(), utf16).unwrap();
 
     cluster.start_all();
     cluster.settle();

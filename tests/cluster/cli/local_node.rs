@@ -57,7 +57,7 @@ fn greeting_after_each_start_matches_the_state() {
     let log = printed(&cluster, "member", "the cluster has no leader");
     assert!(!log.contains("waiting to be added"), "{log}");
 
-    fs::rename(cluster.node(1).data_dir(), cluster.directory().join("lost")).expect("renamed");
+    fs::rename(cluster.node(1).data_dir(), cluster.directory().join("lost")).unwrap();
     assert_eq!(start(&cluster, 1, "wiped").ended(SETTLE), Some(1));
     let log = printed(&cluster, "wiped", "raftq cluster replace");
     assert!(!log.contains("The queue is ready"), "{log}");

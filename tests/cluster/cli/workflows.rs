@@ -52,7 +52,7 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
         &["step\tlist: run, success, 1.5s, [\"a.jpg\"]\n", "child\t3: error, "],
     );
     assert!(!piped(&cluster, "show 2 --all").contains("step"), "the output for other jobs is unchanged");
-    let document: Value = serde_json::from_str(&piped(&cluster, "show 1 --json")).expect("JSON");
+    let document: Value = serde_json::from_str(&piped(&cluster, "show 1 --json")).unwrap();
     assert_eq!(document["step_count"], 4);
     assert_eq!(document["workflow"]["steps"][3]["name"], "review");
 

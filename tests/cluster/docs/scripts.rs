@@ -29,7 +29,7 @@ fn partition_drill_measures_outage_and_removes_namespaces() {
 
     let directory = tempfile::tempdir().expect("a directory can be made");
     let status = end_of(start_cut_drill(directory.path()));
-    let printed = fs::read_to_string(directory.path().join("said")).expect("text");
+    let printed = fs::read_to_string(directory.path().join("said")).unwrap();
 
     assert!(status.is_some_and(|status| status.success()), "{status:?}: {printed}");
     let value_after = |name: &str| Some(printed.lines().find_map(|line| line.strip_prefix(name))?.trim().to_owned());

@@ -169,7 +169,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
         let (code, stderr) = add();
         assert_eq!(code, Some(1), "{stderr}");
         assert!(stderr.contains("node 2 cannot catch up: a snapshot needs"), "{stderr}");
-        cluster.status(cluster.node(1))["members"].as_array().expect("a list").len()
+        cluster.status(cluster.node(1))["members"].as_array().unwrap().len()
     };
 
     start();

@@ -86,7 +86,7 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     });
 
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).expect("after 1970");
-    let in_half_an_hour = u64::try_from(now.as_millis()).expect("a time") + 30 * 60_000;
+    let in_half_an_hour = u64::try_from(now.as_millis()).unwrap() + 30 * 60_000;
     let at = |at_ms: u64| session.submit(&json!({"queue": session.queue, "run_at_ms": at_ms, "sleep": 0}));
     let later = at(in_half_an_hour);
     let at_once = at(0);

@@ -24,7 +24,7 @@ fn restored() -> Cluster {
     let session = Session::new(&old, "q");
     session.submit_each(&vec![session.task(1); 3]);
     let file = old.directory().join("queue.raftq");
-    let file = file.to_str().expect("text");
+    let file = file.to_str().expect("the path is UTF-8");
     raftq_ok(&old, &["cluster", "backup", "--out", file]);
 
     let new = Cluster::builder().nodes(1).configure();
@@ -37,7 +37,9 @@ fn restored() -> Cluster {
 }
 
 fn files(directory: &Path, beginning_or_end: &str) -> BTreeSet<PathBuf> {
-    let paths = fs::read_dir(directory).expect("the file exists").map(|entry| entry.expect("readable").path());
+    let paths = fs::read_dir(directory)
+        .expect("the file exists")
+        .map(|entry| entry.expect("the directory entry is readable").path());
     let is_meant =
         |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().contains(beginning_or_end));
     paths.filter(is_meant).collect()
@@ -52,8 +54,7 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     let state = node.data_dir().join("state/00000002");
     let manifest = files(&state, "MANIFEST").pop_last().expect("a manifest exists");
     let tables = files(&state, ".sst");
-    let whole: Vec<_> =
-        tables.iter().chain([&manifest]).map(|path| (path, fs::read(path).expect("readable"))).collect();
+    let whole: Vec<_> = tables.iter().chain([&manifest]).map(|path| (path, fs::read(path).unwrap())).collect();
 
     let assert_start_fails = |expected_parts: &[&str]| {
         node.start_with(&[]);
@@ -66,17 +67,17 @@ fn start_with_corrupt_state_fails_permanently_and_deletes_no_file() {
     };
 
     for bytes in MANIFEST_BYTES {
-        let file = fs::File::options().write(true).open(&manifest).expect("writable");
-        file.set_len(bytes).expect("shortened");
-        assert_start_fails(&[manifest.to_str().expect("text"), "it is truncated"]);
+        let file = fs::File::options().write(true).open(&manifest).unwrap();
+        file.set_len(bytes).unwrap();
+        assert_start_fails(&[manifest.to_str().unwrap(), "it is truncated"]);
         assert_eq!(files(&state, ".sst"), tables, "RocksDB has deleted what the MANIFEST no longer names");
     }
 
-    whole.iter().for_each(|(path, bytes)| fs::write(path, bytes).expect("written"));
+    whole.iter().for_each(|(path, bytes)| fs::write(path, bytes).unwrap());
     for (path, mut bytes) in whole.iter().filter(|(path, _)| **path != manifest).cloned() {
         // Corrupt the first rows. The store still opens, because RocksDB reads them lazily.
         bytes[10] ^= 0x55;
-        fs::write(path, bytes).expect("written");
+        fs::write(path, bytes).unwrap();
     }
     assert_start_fails(&[".sst"]);
 }
@@ -86,15 +87,15 @@ fn delete_data_of_running_followers_stops_them() {
     let cluster = Cluster::start();
     let followers = cluster.followers();
 
-    fs::rename(followers[0].data_dir(), cluster.directory().join("moved")).expect("renamed");
-    fs::remove_dir_all(followers[1].data_dir().join("log")).expect("removed");
+    fs::rename(followers[0].data_dir(), cluster.directory().join("moved")).unwrap();
+    fs::remove_dir_all(followers[1].data_dir().join("log")).unwrap();
 
     for node in followers {
         assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
         let log = node.log();
         let last = log.lines().last().expect("it says why");
         assert!(last.contains("was deleted or moved while the node was running"), "{last}");
-        assert!(last.contains(node.data_dir().to_str().expect("text")), "{last}");
+        assert!(last.contains(node.data_dir().to_str().unwrap()), "{last}");
     }
 }
 
@@ -111,11 +112,11 @@ fn backup_from_corrupt_node_stops_it_and_uses_the_next_node() {
     for path in files(&node.data_dir().join("state/00000001"), ".sst") {
         // A compaction may have removed the file.
         let Ok(file) = fs::File::options().write(true).open(path) else { continue };
-        file.write_all_at(b"corrupt", 10).expect("written");
+        file.write_all_at(b"corrupt", 10).unwrap();
     }
 
     let backup = cluster.directory().join("queue.raftq");
-    let (code, stderr) = Process::stderr(&cluster, &["cluster", "backup", "--out", backup.to_str().expect("text")]);
+    let (code, stderr) = Process::stderr(&cluster, &["cluster", "backup", "--out", backup.to_str().unwrap()]);
     assert_eq!(code, Some(0), "{stderr}");
     assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
     assert!(node.log().contains("`A file is corrupt`"), "{}", node.log());

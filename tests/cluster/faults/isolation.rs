@@ -29,7 +29,7 @@ impl<'a> LongCommand<'a> {
     }
 
     fn assert_undisturbed(self) {
-        fs::write(self.cluster.directory().join("release"), "").expect("writable");
+        fs::write(self.cluster.directory().join("release"), "").expect("the file is writable");
         let job = Session::new(self.cluster, "q").wait_status(self.id, "success");
         assert_eq!(job["attempts"], 1, "{job}");
         assert_eq!(self.cluster.status(self.cluster.leader())["term"], self.term, "there was an election");

@@ -83,7 +83,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     let answer = eventually("there is room again", SOON, || {
         Some(session.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
     });
-    assert!(answer.body["results"].as_array().expect("a list").iter().all(|result| result["ok"] == true));
+    assert!(answer.body["results"].as_array().unwrap().iter().all(|result| result["ok"] == true));
     [running, small, large, timed].iter().for_each(|grant| assert_ran_once(&session.wait_status(grant.job, "success")));
 }
 
@@ -113,13 +113,13 @@ fn full_disk_costs_remote_worker_no_job() {
     let canary = take(&session, LEASE_MS + 2_000);
     fill(&cluster, FULL, "full", || drop(session.touch(&canary)));
 
-    fs::write(directory.join("full"), "").expect("writable");
+    fs::write(directory.join("full"), "").unwrap();
     outlast_lease(&session, &canary, || ());
     assert_eq!(session.client.list("queue=children").len(), 0);
 
     cluster.kill_leader();
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
-    fs::write(directory.join("room"), "").expect("writable");
+    fs::write(directory.join("room"), "").unwrap();
     jobs.into_iter().for_each(|id| assert_ran_once(&session.wait_status(id, "success")));
     assert_eq!(started(), jobs.len());
     assert_eq!(session.client.list("queue=children").len(), 2);
@@ -145,7 +145,7 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     let answer = session.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
     assert_eq!(answer["results"][0]["ok"], true, "{answer}");
 
-    fs::write(&go, "").expect("writable");
+    fs::write(&go, "").unwrap();
     eventually("the parent's command exits", SOON, || done.exists().then_some(()));
     for id in later {
         session.verb(id, "kick", json!({}));

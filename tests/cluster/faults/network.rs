@@ -35,12 +35,12 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
     // therefore shift by the duration of the outage.
     let job = |id: u64| {
         let mut job = session.job(id);
-        for op in job["ops"].as_array_mut().expect("ops") {
-            op.as_object_mut().expect("an op").remove("heard_at");
+        for op in job["ops"].as_array_mut().unwrap() {
+            op.as_object_mut().unwrap().remove("heard_at");
         }
-        let ready_at = job.as_object_mut().expect("a job").remove("ready_at");
+        let ready_at = job.as_object_mut().unwrap().remove("ready_at");
         for reason in job.get_mut("wait_reasons").and_then(Value::as_array_mut).into_iter().flatten() {
-            let until = reason.as_object_mut().expect("a reason").remove("until");
+            let until = reason.as_object_mut().unwrap().remove("until");
             assert_eq!(until.unwrap_or_default(), ready_at.clone().unwrap_or_default());
         }
         (job, ready_at.and_then(|at| at.as_u64()))

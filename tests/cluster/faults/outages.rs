@@ -38,7 +38,7 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     let submitted = others.call(write.clone()).ok()["results"][0]["id"].clone();
 
     cluster.wires.heal();
-    fs::write(directory.join("end"), "").expect("writable");
+    fs::write(directory.join("end"), "").unwrap();
     cluster.settle();
     let job = session.wait_status(id, "success");
     assert_eq!(job["lost"], 1, "{job}");
@@ -80,7 +80,7 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     // The other two nodes form a majority, so the leader keeps serving for a while before another node takes over.
     let write = others.keyed(Call::post("/v1/jobs", &session.task(1)));
     let answer = eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
-    let later = answer.ok()["results"][0]["id"].as_u64().expect("accepted");
+    let later = answer.ok()["results"][0]["id"].as_u64().unwrap();
     assert_eq!(later, id + 1, "the write was taken twice");
 
     eventually("another node leads", SOON, || (cluster.leader().id != hung.id).then_some(()));
@@ -134,7 +134,7 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     });
     cluster.nodes[1].fail(LOW);
     let refused = refusal(&|| session.post("/v1/jobs", &session.task(1)).body);
-    let message = refused["error"]["message"].as_str().expect("a message");
+    let message = refused["error"]["message"].as_str().unwrap();
     for id in [cluster.nodes[0].id, cluster.nodes[1].id] {
         assert!(message.contains(&format!("node {id} has 256 MB free and needs 512 MB")), "{message}");
     }
@@ -149,7 +149,7 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     session.touch(&second);
     session.post("/v1/leases", &finish).assert_error(507, "no_space");
     let waiting = session.client.list("queue=q&status=queued");
-    session.verb(waiting[0]["id"].as_u64().expect("an id"), "cancel", json!({}));
+    session.verb(waiting[0]["id"].as_u64().unwrap(), "cancel", json!({}));
 
     cluster.nodes.iter().take(2).for_each(|node| node.clear_fault(FULL));
     eventually("there is room again", SOON, || {

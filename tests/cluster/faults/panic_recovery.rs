@@ -42,7 +42,7 @@ fn request_that_panics_on_all_nodes_is_rejected_without_crash() {
     assert_eq!(put_off(), 1);
     assert!(metric_or_zero(&cluster, cluster.leader(), "raftq_left_out_index") > 0);
     let health = good.get("/v1/health").ok();
-    let problems = health["problems"].as_array().expect("a list");
+    let problems = health["problems"].as_array().unwrap();
     let fault = problems.iter().find(|problem| problem["code"] == "fault").unwrap_or_else(|| panic!("{health}"));
     assert!(fault["text"].as_str().is_some_and(|text| text.contains(&format!(": job {stuck}."))), "{health}");
 

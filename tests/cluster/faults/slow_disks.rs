@@ -51,7 +51,7 @@ fn blocked_sync_on_one_node_delays_no_response() {
         // The sync stays blocked until all of these writes have been acknowledged.
         for _ in 0..WRITES / 4 {
             let write = session.client.keyed(Call::post("/v1/jobs", &session.task(1)));
-            cluster.client_of(nodes[0]).once(&nodes[0].api, &write).expect("an answer").ok();
+            cluster.client_of(nodes[0]).once(&nodes[0].api, &write).unwrap().ok();
         }
         node.clear_fault(Fault::HungDisk);
         // An election is legitimate if a busy machine prolonged the stall this much.

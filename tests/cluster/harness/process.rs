@@ -65,7 +65,7 @@ impl Process {
             .stderr(file)
             .status()
             .expect("the binary can be started");
-        (status.code(), std::fs::read_to_string(log).expect("text"))
+        (status.code(), std::fs::read_to_string(log).expect("the text is readable"))
     }
 
     /// Like [`Self::output`], with additional environment variables.
@@ -77,7 +77,7 @@ impl Process {
             .stderr(Stdio::inherit())
             .output()
             .expect("the binary can be started");
-        (output.status.code(), String::from_utf8(output.stdout).expect("text"))
+        (output.status.code(), String::from_utf8(output.stdout).expect("the bytes are UTF-8"))
     }
 
     pub fn pid(&self) -> u32 {

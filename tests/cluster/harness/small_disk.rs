@@ -49,7 +49,7 @@ impl SmallDisk {
             .stdout(Stdio::piped())
             .spawn()
             .expect("unshare can be started");
-        let line = BufReader::new(holder.stdout.as_mut().expect("piped")).lines().next();
+        let line = BufReader::new(holder.stdout.as_mut().expect("the stream is piped")).lines().next();
         assert!(line.is_some(), "cannot mount a tmpfs");
         let disk = Self { holder, mount_point };
         disk.run(node, program);
@@ -100,7 +100,10 @@ impl Drop for SmallDisk {
 /// Returns the size of the table files below a directory.
 pub fn table_bytes(directory: &Path) -> u64 {
     let mut bytes = 0;
-    for path in fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable").path()) {
+    for path in fs::read_dir(directory)
+        .expect("the directory is readable")
+        .map(|entry| entry.expect("the directory entry is readable").path())
+    {
         if path.is_dir() {
             bytes += table_bytes(&path);
         } else if path.extension().is_some_and(|extension| extension == "sst") {
@@ -118,7 +121,9 @@ pub fn response_table_bytes(state: &Path) -> Option<u64> {
     options.set_compression_type(rocksdb::DBCompressionType::None);
 
     let mut bytes = 0;
-    let paths = fs::read_dir(state).expect("readable").map(|entry| entry.expect("readable").path());
+    let paths = fs::read_dir(state)
+        .expect("the directory is readable")
+        .map(|entry| entry.expect("the directory entry is readable").path());
     for path in paths.filter(|path| path.is_dir()) {
         let store =
             rocksdb::DB::open_cf_with_opts_for_read_only(&options, path, [("keys", options.clone())], false).ok()?;

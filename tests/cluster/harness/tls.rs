@@ -19,7 +19,7 @@ pub fn start_tls_cluster() -> Cluster {
     }
     cluster.start_all();
     let ca = ca_file(&cluster);
-    let ca = [("RAFTQ_CA", ca.to_str().expect("text"))];
+    let ca = [("RAFTQ_CA", ca.to_str().expect("the path is UTF-8"))];
     eventually("the cluster serves", SETTLE, || {
         let status = Process::output_with(&cluster, &ca, &["--timeout", "2s", "cluster", "status"]);
         (status.0 == Some(0)).then_some(())

@@ -27,11 +27,11 @@ pub fn save_token(cluster: &Cluster, name: &str, made: (Option<i32>, String)) ->
     let (code, token) = made;
     assert_eq!(code, Some(0), "{name}: {token}");
     let file = cluster.directory().join(name);
-    fs::write(&file, token).expect("written");
+    fs::write(&file, token).expect("the file is writable");
     file
 }
 
 /// Runs a command that authenticates with the token in the file `token`.
 pub fn with_token(cluster: &Cluster, token: &Path, arguments: &[&str]) -> (Option<i32>, String) {
-    Process::output_with(cluster, &[("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))], arguments)
+    Process::output_with(cluster, &[("RAFTQ_TOKEN_FILE", token.to_str().expect("the path is UTF-8"))], arguments)
 }

@@ -41,7 +41,7 @@ impl Wires {
     pub fn start_proxy(&self, node: u64, target: &str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a listener can be made nonblocking");
-        let address = listener.local_addr().expect("bound").to_string();
+        let address = listener.local_addr().expect("the listener is bound").to_string();
         let wires = self.clone();
         let target = target.to_owned();
         thread::spawn(move || wires.accept(&listener, node, &target));

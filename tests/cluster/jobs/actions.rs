@@ -91,7 +91,8 @@ fn priority_change_applies_to_every_queued_op(session: &Session) {
     let id = session.submit(&session.task(4));
     session.verb(id, "priority", json!({"priority": -10}));
     let job = session.job(id);
-    let priorities: Vec<&Value> = job["ops"].as_array().expect("ops").iter().map(|op| &op["priority"]).collect();
+    let priorities: Vec<&Value> =
+        job["ops"].as_array().expect("the job has a list of ops").iter().map(|op| &op["priority"]).collect();
     assert_eq!(priorities, [&json!(-10); 4]);
     assert_eq!(job["priority"], -10);
 }
@@ -136,7 +137,7 @@ fn archive_after_clock_jump_selects_only_older_jobs() {
     let finish_job = || {
         let id = session.submit(&session.task(1));
         session.succeed(&session.take(), json!(null));
-        (id, session.job(id)["ended_at"].as_u64().expect("ended"))
+        (id, session.job(id)["ended_at"].as_u64().unwrap())
     };
 
     let (old, old_end) = finish_job();
@@ -173,7 +174,7 @@ fn archive_by_age_selects_only_older_jobs() {
     let session = Session::new(&cluster, "q");
     let old = session.submit(&session.task(1));
     session.succeed(&session.take(), json!(null));
-    let ended = session.job(old)["ended_at"].as_u64().expect("ended");
+    let ended = session.job(old)["ended_at"].as_u64().unwrap();
     // Read the cluster's wall clock from jobs that finish now.
     eventually("a second has passed", Duration::from_secs(10), || {
         let id = session.submit(&session.task(1));

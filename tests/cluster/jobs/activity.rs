@@ -50,7 +50,7 @@ fn await_counts(client: &Client, queue: &str, expected: &Value) -> Value {
 fn warnings(client: &Client, code: &str) -> Vec<String> {
     let health = client.get("/v1/health").ok();
     let problems = health["problems"].as_array().expect("a list").iter().filter(|problem| problem["code"] == code);
-    problems.map(|problem| problem["text"].as_str().expect("text").to_owned()).collect()
+    problems.map(|problem| problem["text"].as_str().expect("the value is a string").to_owned()).collect()
 }
 
 #[track_caller]

@@ -104,7 +104,7 @@ fn job_with_missing_program_runs_on_another_worker() {
     let session = Session::new(&cluster, "remote");
     let tools = cluster.directory().join("tools");
     fs::create_dir(&tools).expect("a new directory");
-    fs::write(tools.join("tool"), "#!/bin/sh\nsleep 0.1\n").expect("a program");
+    fs::write(tools.join("tool"), "#!/bin/sh\nsleep 0.1\n").unwrap();
     fs::set_permissions(tools.join("tool"), Permissions::from_mode(0o755)).expect("it can be run");
 
     let arguments = ["worker", "--queue", "remote", "--slots", "2"];
@@ -223,18 +223,18 @@ fn job_without_rerun_starts_once_despite_leader_crash() {
     let session = Session::new(&cluster, "q");
     let starts = cluster.directory().join("starts");
     for (on_failure, ends) in [("bury", "buried"), ("error", "error")] {
-        fs::write(&starts, "").expect("writable");
+        fs::write(&starts, "").unwrap();
         let script = format!("echo started >> {}; sleep 300", starts.display());
         let spec = json!({"shell": script, "rerun_on_loss": false, "retries": 3, "on_failure": on_failure});
         let id = session.submit(&spec);
         eventually("the command runs", Duration::from_secs(10), || {
-            (!fs::read_to_string(&starts).expect("readable").is_empty()).then_some(())
+            (!fs::read_to_string(&starts).unwrap().is_empty()).then_some(())
         });
 
         cluster.kill_leader();
         let job = session.wait_status(id, ends);
         assert!(job.to_string().contains("lost_contact"), "{job}");
-        assert_eq!(fs::read_to_string(&starts).expect("readable"), "started\n");
+        assert_eq!(fs::read_to_string(&starts).unwrap(), "started\n");
         cluster.heal();
     }
 }

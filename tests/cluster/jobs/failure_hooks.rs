@@ -58,7 +58,7 @@ fn failure_hook_runs_once_per_failure_across_failovers() {
         let claim = json!({"worker": {"id": "tester"}, "ids": chunk, "start": true});
         let claimed = session.post("/v1/claim", &claim).ok();
         let failure = json!({"outcome": "failure", "fail_reason": "odd", "retryable": false});
-        let grants = claimed["jobs"].as_array().expect("a list").iter().map(Grant::read);
+        let grants = claimed["jobs"].as_array().unwrap().iter().map(Grant::read);
         let items: Vec<Value> = grants.map(|grants| grants.item("finish", failure.clone())).collect();
         session.post("/v1/leases", &json!({"items": items})).ok();
 

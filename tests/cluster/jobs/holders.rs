@@ -77,7 +77,7 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
 
         let plain = json!({"worker": {"id": "tester"}, "ids": ids});
         let refused = session.post("/v1/claim", &plain).ok();
-        assert!(refused["jobs"].as_array().expect("a list").iter().all(|job| job["ok"] == false), "{refused}");
+        assert!(refused["jobs"].as_array().unwrap().iter().all(|job| job["ok"] == false), "{refused}");
 
         for claimed in claim_any(session, &ids) {
             session.succeed(&Grant::read(&claimed), json!(1));
@@ -98,7 +98,7 @@ fn timed_pause_expires_automatically() {
     assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "1h"]).0, Some(0));
     assert!(session.claim().is_none());
     let listed = session.get("/v1/queues").ok();
-    let queue = listed["queues"].as_array().expect("a list").iter().find(|queue| queue["name"] == *session.queue);
+    let queue = listed["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == *session.queue);
     assert!(queue.is_some_and(|queue| queue["paused"] == true && queue["until"].is_u64()), "{listed}");
 
     // A second pause would not shorten the first, so the queue is resumed in between.

@@ -150,8 +150,7 @@ fn failover_with_active_leases_preserves_them() {
     cluster.kill_leader();
     let touches: Vec<Value> = grants.iter().map(|grants| grants.item("touch", json!({}))).collect();
     let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
-    let refused: Vec<&Value> =
-        answer["results"].as_array().expect("results").iter().filter(|r| r["ok"] != true).collect();
+    let refused: Vec<&Value> = answer["results"].as_array().unwrap().iter().filter(|r| r["ok"] != true).collect();
     assert!(refused.is_empty(), "{} of {LEASES} leases ended early, such as {}", refused.len(), refused[0]);
     assert_eq!(session.wait_status(dead.job, "queued")["lost"], 1, "a dead worker is noticed");
 }
@@ -165,7 +164,7 @@ fn leader_clock_jump_expires_no_lease() {
     session.submit_each(&vec![session.task(1); LEASES]);
     let grants = session.claim_with(json!({"max": LEASES, "start": true, "lease_ms": 20_000}));
     assert_eq!(grants.len(), LEASES);
-    let before = session.job(grants[0].job)["received_at"].as_u64().expect("a time");
+    let before = session.job(grants[0].job)["received_at"].as_u64().unwrap();
     session.submit(&session.task(1));
     let dead = claim_as(&session, "dead", json!({"start": true, "lease_ms": 1000}));
 
@@ -174,13 +173,13 @@ fn leader_clock_jump_expires_no_lease() {
         cluster.status(cluster.leader())["clock_problem"].as_str().map(drop)
     });
     let later = session.submit(&session.task(1));
-    let after = session.job(later)["received_at"].as_u64().expect("a time");
+    let after = session.job(later)["received_at"].as_u64().unwrap();
     assert!(after < before + YEAR_S, "jobs are stamped with the wrong time: {before}, {after}");
     let lost = session.wait_status(dead.job, "queued")["lost"].clone();
     assert_eq!(lost, 1, "a dead worker is noticed");
     let touches: Vec<Value> = grants.iter().map(|grants| grants.item("touch", json!({}))).collect();
     let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
-    let results = answer["results"].as_array().expect("results");
+    let results = answer["results"].as_array().unwrap();
     assert!(results.iter().all(|result| result["ok"] == true), "a lease ended early: {answer}");
 }
 

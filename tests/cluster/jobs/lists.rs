@@ -10,14 +10,14 @@ use crate::harness::{Cluster, Process, scenario};
 fn resubmit_list_runs_only_unsuccessful_jobs() {
     let cluster = Cluster::of_one();
     let file = |name: &str| cluster.directory().join(name);
-    fs::write(file("list"), "echo one >> ran\ntest -e mended && echo two >> ran\n").expect("a file");
+    fs::write(file("list"), "echo one >> ran\ntest -e mended && echo two >> ran\n").unwrap();
     let submit = || Process::output(&cluster, &["submit", "--once", "--commands", "list", "--wait"]).0;
-    let ran = || fs::read_to_string(file("ran")).expect("text");
+    let ran = || fs::read_to_string(file("ran")).unwrap();
 
     assert_ne!(submit(), Some(0), "the second command fails");
     assert_eq!(ran(), "one\n");
 
-    fs::write(file("mended"), "").expect("a file");
+    fs::write(file("mended"), "").unwrap();
     assert_eq!(submit(), Some(0));
     assert_eq!(ran(), "one\ntwo\n");
 
@@ -36,7 +36,7 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
         let group = format!("night-{}", session.queue);
         let members = session.submit_each(&vec![session.task_with(1, json!({"groups": [group]})); 3]);
         let waits = ["submit", "-q", &session.queue, "-d", &format!("group:{group}"), "--kind", "task"];
-        let id: u64 = Process::output(session.cluster, &waits).1.trim().parse().expect("an id");
+        let id: u64 = Process::output(session.cluster, &waits).1.trim().parse().unwrap();
         let later = session.submit(&session.task_with(1, json!({"groups": [group]})));
 
         let job = session.job(id);

@@ -114,7 +114,7 @@ fn failure_of_op_fails_later_ops_without_starting_them(session: &Session) {
 
         let job = session.job(id);
         assert_eq!(job["status"], "error");
-        for (index, op) in job["ops"].as_array().expect("ops").iter().enumerate() {
+        for (index, op) in job["ops"].as_array().expect("the job has a list of ops").iter().enumerate() {
             let expected = if index < failing { "success" } else { "error" };
             assert_eq!(op["status"], expected, "op {index} of {ops}");
             if index > failing {
@@ -240,7 +240,7 @@ fn finish_with_child_jobs_submits_them() {
 /// Returns the spec of a command that writes `lines` to its jobs file.
 fn leaves_jobs(cluster: &Cluster, lines: &[&str]) -> Value {
     let file = cluster.directory().join("specs");
-    fs::write(&file, lines.iter().map(|line| format!("{line}\n")).collect::<String>()).expect("writable");
+    fs::write(&file, lines.iter().map(|line| format!("{line}\n")).collect::<String>()).expect("the file is writable");
     json!({"shell": format!("cat {} > $RAFTQ_JOBS_FILE", file.display())})
 }
 
@@ -256,14 +256,14 @@ fn child_jobs_during_drain_are_submitted_afterward() {
         parent["shell"] = json!(format!(
             "while [ ! -e {0} ]; do sleep 0.05; done; {1}",
             gate(&cluster, queue),
-            parent["shell"].as_str().expect("a text")
+            parent["shell"].as_str().unwrap()
         ));
         let before = session.client.list("queue=children").len();
         let id = session.submit(&parent);
         session.wait_status(id, "running");
 
         session.put("/v1/drain", &json!({"drained": true})).ok();
-        fs::write(gate(&cluster, queue), "").expect("writable");
+        fs::write(gate(&cluster, queue), "").unwrap();
         let (code, stderr) = Process::stderr(&cluster, &["wait", &id.to_string()]);
         assert_eq!(code, Some(0), "{stderr}");
         assert!(stderr.contains("2 child jobs were not submitted yet"), "{stderr}");

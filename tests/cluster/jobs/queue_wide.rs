@@ -138,7 +138,7 @@ fn wait_returns_when_job_changes() {
             let waiting = scope.spawn(move || client.call(call.within(Duration::from_secs(15))).ok());
             stays("the wait waits", Duration::from_millis(200), || !waiting.is_finished());
             session.verb(id, "priority", json!({"priority": node.id}));
-            let changed = waiting.join().expect("answered");
+            let changed = waiting.join().unwrap();
             assert_eq!(changed["job"]["priority"], node.id, "{changed}");
         });
     }

@@ -26,7 +26,7 @@ fn forget_worker_removes_it_from_registry() {
 
     let forget = || Process::output(&cluster, &["workers", "--forget", "gone", "--json"]);
     let (code, printed) = forget();
-    let printed: Value = serde_json::from_str(&printed).expect("JSON");
+    let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(code, Some(0));
     assert_eq!(printed, json!({"id": "gone", "removed": true}));
 

@@ -112,7 +112,7 @@ async fn list_and_count_across_pages_apply_the_filter() -> anyhow::Result<()> {
 #[test]
 fn test_node_outlives_starting_thread_and_stops_on_drop() -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    let node = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(start_node())).join().expect("a node"));
+    let node = std::thread::scope(|scope| scope.spawn(|| runtime.block_on(start_node())).join().unwrap());
     assert_eq!(runtime.block_on(node.client().count_jobs(JobFilter::new()))?, 0);
 
     let mut connection = TcpStream::connect(node.address().trim_start_matches("http://"))?;

@@ -17,7 +17,7 @@ fn schedule_submits_each_run_once_across_failovers() {
     let session = Session::new(&cluster, "q");
     let definition = json!({"every_ms": EVERY_MS, "spec": session.task(1)});
     let created = session.put("/v1/schedules/tick", &definition).ok();
-    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
+    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().unwrap();
 
     for round in 1..=3 {
         let before = submitted();
@@ -28,14 +28,13 @@ fn schedule_submits_each_run_once_across_failovers() {
     }
 
     let paused = session.post("/v1/schedules/tick/pause", &json!({})).ok();
-    let taken = paused["submitted"].as_u64().expect("a count");
+    let taken = paused["submitted"].as_u64().unwrap();
     let slots = scheduled_times(&session, "tick");
     assert_eq!(slots.len() as u64, taken, "as many jobs as slots: {slots:?}");
     assert!(slots.is_sorted(), "each slot once: {slots:?}");
     assert!(slots.windows(2).all(|pair| pair[0] != pair[1]), "each slot once: {slots:?}");
     let last = &paused["last"];
-    let passed =
-        (last["slot_at"].as_u64().expect("a time") - created["defined_at"].as_u64().expect("a time")) / EVERY_MS;
+    let passed = (last["slot_at"].as_u64().unwrap() - created["defined_at"].as_u64().unwrap()) / EVERY_MS;
     assert!(taken <= passed, "{taken} jobs for {passed} slots");
 
     // The schedule's state survives a restart of all nodes.
@@ -63,7 +62,7 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
     skewed.start();
     cluster.wait_ready(skewed);
     session.put("/v1/schedules/tick", &json!({"every_ms": EVERY_MS, "spec": session.task(1)})).ok();
-    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
+    let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().unwrap();
     eventually("a slot is taken", SOON, || (submitted() > 0).then_some(()));
 
     eventually("the one with the wrong clock leads", SOON, || {
@@ -75,8 +74,8 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
     skewed.kill();
     eventually("slots are taken again", SOON, || (submitted() > submitted_before).then_some(()));
     assert!(scheduled_times(&session, "tick").is_sorted(), "none of them is a year ahead");
-    let next = session.get("/v1/schedules/tick").ok()["next_at"].as_u64().expect("a time");
-    let last = session.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().expect("a time");
+    let next = session.get("/v1/schedules/tick").ok()["next_at"].as_u64().unwrap();
+    let last = session.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().unwrap();
     assert!(next <= last + 60_000, "the schedule goes on a year later");
 }
 
@@ -87,7 +86,7 @@ fn schedule_commands_manage_full_lifecycle() {
 
     let (code, shown) = raftq("schedule add poll --every 1s --json -- true");
     assert_eq!(code, Some(0), "{shown}");
-    let shown: Value = serde_json::from_str(&shown).expect("JSON");
+    let shown: Value = serde_json::from_str(&shown).unwrap();
     assert_eq!(shown["every_ms"], 1000);
     assert_eq!(shown["spec"]["ops"][0]["argv"], json!(["true"]));
 
@@ -100,7 +99,7 @@ fn schedule_commands_manage_full_lifecycle() {
         |server: &str| raftq(&format!("events --server {server} --from 0.0 --kind schedule_slot --count 2 --json")).1;
     let event_lists: Vec<String> = cluster.servers().iter().map(|server| events(server)).collect();
     assert!(event_lists.iter().all(|events| *events == event_lists[0]), "the nodes disagree: {event_lists:?}");
-    let first: Value = serde_json::from_str(event_lists[0].lines().next().expect("two lines")).expect("JSON");
+    let first: Value = serde_json::from_str(event_lists[0].lines().next().expect("two lines")).unwrap();
     let data = &first["data"];
     let slot = &data["slot"];
     assert_eq!(data["schedule"], "poll", "{first}");

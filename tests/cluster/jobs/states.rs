@@ -178,7 +178,7 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
             assert_eq!(user.list(&json!({"filter": format!("state = {state}")})), all);
             assert!(user.list(&json!({"state": state, "order": "newest"})).iter().rev().eq(&all), "{state}");
             for queue in QUEUES {
-                let view = listed["queues"].as_array().expect("queues").iter().find(|view| view["name"] == queue);
+                let view = listed["queues"].as_array().unwrap().iter().find(|view| view["name"] == queue);
                 let count = view.map_or(&json!(0), |view| &view["states"][state]).clone();
                 assert_eq!(count, check(json!({"queue": queue})).len(), "{state} in {listed}");
             }
@@ -216,8 +216,7 @@ fn failures_group_by_standard_output_and_include_retrying_jobs_on_request() {
     assert_eq!(copy, json!({"index": 7, "params": {"n": 1}, "title": "fixed([1])", "state": "waiting"}));
 
     let report = |select: Value| {
-        let groups =
-            user.get(&format!("/v1/failures?{}", query(&select)))["groups"].as_array().expect("groups").clone();
+        let groups = user.get(&format!("/v1/failures?{}", query(&select)))["groups"].as_array().unwrap().clone();
         let summarize = |group: &Value| {
             let ids = user.list(&group["select"]);
             assert_eq!(group["count"], ids.len(), "{group}");
@@ -301,7 +300,7 @@ fn bulk_edit_repeated_after_failover_changes_each_job_once() {
     let edit =
         |set: Value, select: Value| session.post("/v1/jobs/bulk", &json!({"do": "edit", "set": set, "select": select}));
     let named = edit(json!({"queue": "after"}), json!({"ids": [ids[0], ids[299], 1_000_000]})).ok();
-    let results = named["results"].as_array().expect("results").iter();
+    let results = named["results"].as_array().unwrap().iter();
     let outcomes: Vec<_> = results.map(|result| json!([result["changed"], result["error"]["code"]])).collect();
     assert_eq!(outcomes, [json!([false, null]), json!([true, null]), json!([null, "not_found"])]);
     for invalid in [json!({"version": 1}), json!({"as": "name"}), json!([]), Value::Null] {

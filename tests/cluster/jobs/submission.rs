@@ -111,13 +111,13 @@ fn submit_concurrently_with_unique_keys_creates_each_job_once() {
         (0..500).map(|n| json!({"queue": "q", "unique": format!("key-{n}"), "ops": [{"kind": "task"}]})).collect();
     let submit = |client: Client| {
         let answer = client.post("/v1/jobs", &json!({"jobs": specs})).ok();
-        answer["results"].as_array().expect("results").iter().filter(|result| result["existed"] == true).count()
+        answer["results"].as_array().unwrap().iter().filter(|result| result["existed"] == true).count()
     };
 
     let existed: Vec<usize> = thread::scope(|scope| {
         let start = |client| scope.spawn(|| submit(client));
         let threads: Vec<_> = cluster.nodes.iter().map(|node| start(cluster.client_of(node))).collect();
-        threads.into_iter().map(|thread| thread.join().expect("answered")).collect()
+        threads.into_iter().map(|thread| thread.join().unwrap()).collect()
     });
 
     assert_eq!(existed.iter().sum::<usize>(), 1000);
@@ -133,7 +133,7 @@ fn claim_orders_by_priority_then_submission(session: &Session) {
     let spec = |n: i64| session.task_with(1, json!({"name": format!("c{n}"), "priority": priority(n)}));
     session.submit_each(&(0..10).map(spec).collect::<Vec<_>>());
     let claimed: Vec<String> = (0..10)
-        .map(|_| session.claim().expect("ten jobs").raw["job"]["name"].as_str().expect("named").into())
+        .map(|_| session.claim().expect("ten jobs").raw["job"]["name"].as_str().expect("the name is a string").into())
         .collect();
     assert_eq!(claimed, ["c9", "c8", "c4", "c6", "c5", "c7", "c3", "c2", "c1", "c0"]);
     assert!(session.claim_with(json!({"wait_ms": 50})).is_empty());
@@ -199,7 +199,7 @@ fn why_for_delayed_job_prints_due_time() {
 
     let job = session.job(delayed);
     let due = job["ready_at"].as_u64().unwrap_or_else(|| panic!("no time: {job}"));
-    let received = job["received_at"].as_u64().expect("a time");
+    let received = job["received_at"].as_u64().unwrap();
     assert!((received + 3_590_000..received + 3_610_000).contains(&due), "{job}");
     assert_eq!(session.get(&format!("/v1/jobs/{later}/why")).ok()["ready_at"], at_ms);
 

@@ -11,10 +11,10 @@ const NEW_CERTIFICATE: &str = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_p
 fn configured_cluster() -> JoinedCluster {
     let cluster = JoinedCluster::init("90d");
     let path = cluster.path("m1/node.toml");
-    let config = fs::read_to_string(&path).expect("stored");
+    let config = fs::read_to_string(&path).expect("the file was written");
     let files = cluster.path("jobs").display().to_string();
     fs::write(path, format!("{config}\n[tls.api]\ncertificate = '{files}.pem'\nkey = '{files}.key'\n"))
-        .expect("written");
+        .expect("the file is writable");
     cluster
 }
 

@@ -37,7 +37,7 @@ fn login_and_follower_socket_administer_joined_cluster() {
     cluster.run(&format!("{} cluster remove 1", socket(1)));
 
     assert_eq!(user_with(&cluster, ""), "ann");
-    let servers = fs::read_to_string(cluster.path("laptop/raftq/cluster/servers")).expect("stored");
+    let servers = fs::read_to_string(cluster.path("laptop/raftq/cluster/servers")).unwrap();
     assert!(servers.contains(address(1)), "the user has supplied this address: {servers}");
 }
 
@@ -46,7 +46,7 @@ fn stored_tokens_go_only_to_their_own_clusters() {
     let cluster = JoinedCluster::init("90d");
     cluster.run(&format!("raftq cluster init --host 127.0.0.1 {}", cluster.node_flags(1)));
     let tokens = cluster.json("raftq token list --json");
-    let administrators = tokens["tokens"].as_array().expect("a list").iter().filter(|token| token["name"] == "admin");
+    let administrators = tokens["tokens"].as_array().unwrap().iter().filter(|token| token["name"] == "admin");
     assert_eq!(administrators.count(), 1, "a repeated setup reuses its token");
 
     let own = &cluster.layout.node(1).api;
@@ -62,9 +62,9 @@ fn stored_tokens_go_only_to_their_own_clusters() {
     assert!(rejected.stderr.contains("this cluster requires a token"), "{rejected:?}");
 
     // This is the file that `raftq login` wrote up to 0.13.0.
-    let token = fs::read_to_string(&token_file).expect("stored");
+    let token = fs::read_to_string(&token_file).unwrap();
     let legacy = format!("\"{}\" = \"{}\"\n", other.node(1).api, token.trim());
-    fs::write(cluster.path("laptop/raftq/credentials.toml"), legacy).expect("written");
+    fs::write(cluster.path("laptop/raftq/credentials.toml"), legacy).unwrap();
     assert_eq!(user_with(&cluster, &flags), "ops");
 
     laptop(&cluster, &format!("raftq {flags} token create bob --role read | raftq {flags} login")).run_ok();

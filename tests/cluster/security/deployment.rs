@@ -23,7 +23,7 @@ fn follow_deployment_guide_runs_jobs_through_failover_and_renewal() {
     let printed = run(1, &format!("{} --lifetime 45s", init.command));
     assert!(printed.starts_with(&init.printed[..2].join("\n")), "{printed}");
     let pasted = |documented: &str| {
-        let start = documented.strip_suffix("TOKEN").expect("a placeholder");
+        let start = documented.strip_suffix("TOKEN").unwrap();
         printed.lines().map(str::trim).find(|line| line.starts_with(start)).expect("the command is printed")
     };
     run(2, pasted(&join_node.command));

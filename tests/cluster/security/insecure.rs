@@ -18,8 +18,8 @@ fn use_name(node: &Node) -> String {
     let (host, port) = node.api.split_once(':').expect("host and port");
     let host: Ipv4Addr = host.parse().expect("an address");
     let name = format!("0x{:08x}:{port}", host.to_bits());
-    let text = fs::read_to_string(node.config_path()).expect("written");
-    fs::write(node.config_path(), text.replace(&node.api, &name)).expect("written");
+    let text = fs::read_to_string(node.config_path()).expect("the file was written");
+    fs::write(node.config_path(), text.replace(&node.api, &name)).expect("the file is writable");
     name
 }
 
@@ -55,8 +55,8 @@ fn bootstrap_exposed_cluster_requires_insecure() {
 fn bootstrap_with_insecure_in_config_succeeds() {
     let (cluster, _) = cluster_with_a_name();
     let path = cluster.node(1).config_path();
-    let text = fs::read_to_string(&path).expect("written");
-    fs::write(&path, format!("insecure = true\n{text}")).expect("written");
+    let text = fs::read_to_string(&path).unwrap();
+    fs::write(&path, format!("insecure = true\n{text}")).unwrap();
     cluster.start_all();
     cluster.settle();
 }

@@ -25,7 +25,7 @@ fn join_with_queues_restricts_worker_and_its_clone_is_reported() {
 
     cluster.run("mkdir -p w2/worker && cp -r w1/worker/credentials w2/worker");
     let record = json!({ "host": "image", "machine_id": "", "queues": ["build"] });
-    fs::write(cluster.path("w2/worker/credentials/join.json"), record.to_string()).expect("written");
+    fs::write(cluster.path("w2/worker/credentials/join.json"), record.to_string()).unwrap();
     let is_reported = || {
         let output = cluster.shell("raftq worker --credentials w2/worker/credentials --exit-when-idle").run_ok();
         output.stderr.contains("copied from another machine")
@@ -49,7 +49,7 @@ fn join_with_only_a_pattern_warns() {
 fn join_again_without_restriction_says_how_to_lift_it() {
     let cluster = JoinedCluster::init("90d");
     let joined = cluster.json("$(raftq cluster join-command --worker --queue build) --json --dir w1");
-    let revoke = format!("raftq token revoke {}", joined["token"].as_str().expect("an ID"));
+    let revoke = format!("raftq token revoke {}", joined["token"].as_str().unwrap());
 
     let repeated = cluster.shell(&format!("{JOIN} --dir w1")).run_ok();
     assert!(repeated.stderr.contains(&revoke), "{repeated:?}");

@@ -27,10 +27,10 @@ fn connect_as(user: &str, address: &str) -> TcpStream {
     let uid = User::from_name(user).expect("looked up").expect("known everywhere").uid;
     let connect = || {
         setfsuid(uid);
-        TcpStream::connect(address).expect("connected")
+        TcpStream::connect(address).expect("the address accepts connections")
     };
     let stream = thread::scope(|scope| scope.spawn(connect).join().expect("no panic"));
-    stream.set_read_timeout(Some(SETTLE)).expect("set");
+    stream.set_read_timeout(Some(SETTLE)).expect("the timeout can be set");
     stream
 }
 
@@ -101,7 +101,7 @@ fn request_of_client_that_closed_before_accept_is_not_attributed_to_root() {
     let node = cluster.node(1);
 
     node.pause();
-    connect_as("nobody", &node.api).write_all(SUBMISSION.as_bytes()).expect("sent");
+    connect_as("nobody", &node.api).write_all(SUBMISSION.as_bytes()).unwrap();
     node.resume();
 
     eventually("the request is rejected", SETTLE, || {
@@ -144,7 +144,7 @@ fn reload_reports_that_a_changed_setting_needs_a_restart() {
     let node = cluster.node(1);
     let file = node.config_path();
     let settings = fs::read_to_string(&file).expect("the node has a file");
-    fs::write(&file, format!("local_users = \"owner\"\n{settings}")).expect("written");
+    fs::write(&file, format!("local_users = \"owner\"\n{settings}")).unwrap();
     kill(Pid::from_raw(node.pid().expect("it runs") as i32), Signal::SIGHUP).expect("it runs");
     eventually("the node asks for a restart", SETTLE, || node.log().contains("local_users was changed").then_some(()));
 }
@@ -183,13 +183,13 @@ fn token_admits_other_user_only_while_required_and_never_to_peer_port() {
 /// Returns an address whose connections reach `target` as `user`.
 fn relay_as(user: &'static str, target: String) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let address = listener.local_addr().expect("bound").to_string();
+    let address = listener.local_addr().expect("the listener is bound").to_string();
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let server = connect_as(user, &target);
             for (from, to) in [(&client, &server), (&server, &client)] {
-                let mut from = from.try_clone().expect("cloned");
-                let mut to = to.try_clone().expect("cloned");
+                let mut from = from.try_clone().expect("the socket can be cloned");
+                let mut to = to.try_clone().expect("the socket can be cloned");
                 thread::spawn(move || drop(std::io::copy(&mut from, &mut to).and(to.shutdown(Shutdown::Write))));
             }
         }

@@ -69,7 +69,7 @@ fn renew_and_rotate_under_load_fails_no_request() {
     // A worker that is offline stops a rotation before the old CAs are given up.
     let late = cluster.json("$(raftq cluster join-command --worker) --json --dir w2");
     cluster.kill("w2");
-    let late = late["token"].as_str().expect("an ID");
+    let late = late["token"].as_str().unwrap();
     cluster.run(prepare);
     let waiting = cluster.shell(&finish.replace("--finish", "--finish --timeout 1s")).run();
     assert_eq!(waiting.code, 6, "{waiting:?}");
@@ -87,7 +87,7 @@ fn renew_and_rotate_under_load_fails_no_request() {
     assert!(last_expiry(&cluster) > first_expiry);
 
     cluster.run("raftq cluster snapshot && raftq --timeout 60s cluster backup --out backup.raftq");
-    fs::write(cluster.path("m1/data/pki/searched"), keys.join("\n")).expect("written");
+    fs::write(cluster.path("m1/data/pki/searched"), keys.join("\n")).unwrap();
     let search = "grep -rlF -D skip -f m1/data/pki/searched";
     assert!(cluster.run(&format!("{search} m2/data/pki")).contains("keyring.json"), "the search finds keys");
     assert_eq!(cluster.shell(&format!("{search} --exclude-dir pki .")).run().stdout, "");
@@ -122,11 +122,11 @@ fn start_after_expiry_or_move_recovers_or_says_what_to_run() {
         let old = cluster.layout.node(id);
         let config = read(&path).replace(&old.api, &moved(id).api).replace(&old.peer, &moved(id).peer);
         let settings = config.split("[[member]]").next().unwrap_or_default();
-        fs::write(path, format!("names = [\"queue.example.org\"]\n{settings}{members}")).expect("written");
+        fs::write(path, format!("names = [\"queue.example.org\"]\n{settings}{members}")).unwrap();
     }
     let servers: Vec<&str> = (1..=3).map(|id| moved(id).api.as_str()).collect();
     for directory in ["m1/admin", "w1/worker/credentials"] {
-        fs::write(cluster.path(directory).join("servers"), servers.join("\n")).expect("written");
+        fs::write(cluster.path(directory).join("servers"), servers.join("\n")).unwrap();
     }
 
     eventually("everything has expired", 2 * SETTLE, || (now_ms() > expiry).then_some(()));

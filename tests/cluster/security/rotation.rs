@@ -19,7 +19,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
     give(&ca_file(&cluster), &trusted);
     // The pool passes the TLS settings to its commands.
     let inner = format!("'{BINARY}' submit -q hold -- true");
-    let environment = [("RAFTQ_CA", trusted.to_str().expect("text"))];
+    let environment = [("RAFTQ_CA", trusted.to_str().unwrap())];
     let follow = ["submit", "--follow", "--timeout", "30s", "--shell", &inner];
     assert_eq!(Process::output_with(&cluster, &environment, &follow).0, Some(0));
     let load = whole_lives(&cluster, &trusted);
@@ -41,15 +41,15 @@ fn rotate_certificates_and_cas_fails_no_request() {
 
     // The command validates files in the same way as the nodes.
     let node = cluster.directory().join("node1");
-    let show = ["certs", "show", node.to_str().expect("text")];
+    let show = ["certs", "show", node.to_str().unwrap()];
     assert_eq!(Process::stderr(&cluster, &show).0, Some(0));
-    fs::copy(cluster.directory().join("node2/peer.key"), node.join("peer.key")).expect("copied");
+    fs::copy(cluster.directory().join("node2/peer.key"), node.join("peer.key")).unwrap();
     let (code, printed) = Process::stderr(&cluster, &show);
     assert_ne!(code, Some(0), "{code:?} {printed}");
     assert!(printed.contains("does not match the certificate"), "{code:?} {printed}");
 
     let old = cluster.directory().join("ca/api-ca.pem");
-    let (code, printed) = Process::stderr(&cluster, &["--ca", old.to_str().expect("text"), "--timeout", "2s", "list"]);
+    let (code, printed) = Process::stderr(&cluster, &["--ca", old.to_str().unwrap(), "--timeout", "2s", "list"]);
     assert_eq!(code, Some(3), "{printed}");
     assert!(printed.contains("not signed by any CA"), "{printed}");
     cluster.node(1).kill();
@@ -60,7 +60,7 @@ fn rotate_certificates_and_cas_fails_no_request() {
 /// Replaces the trusted CA file atomically, so that clients always find a complete file.
 fn give(ca: &Path, trusted: &Path) {
     let new = trusted.with_extension("new");
-    fs::copy(ca, &new).and_then(|_| fs::rename(&new, trusted)).expect("written");
+    fs::copy(ca, &new).and_then(|_| fs::rename(&new, trusted)).expect("the file can be copied");
 }
 
 /// Starts a load that submits jobs and waits for them to finish.

@@ -77,7 +77,7 @@ fn set_up_behind_nat_with_company_certificate_serves_every_client() {
     let status = site.run(1, "sudo raftq --json cluster status").json();
     assert!(status["tls"]["certificates_end_at"]["api-external"].is_u64(), "{status}");
 
-    let join = created.json()["join_worker"].as_str().expect("a command").replace("192.0.2.1", "jobs.example.org");
+    let join = created.json()["join_worker"].as_str().unwrap().replace("192.0.2.1", "jobs.example.org");
     write(&site, 2, "/etc/default/raftq", "RAFTQ_WORKER_FLAGS=--misspelled\n");
     site.assert_fails(2, &format!("sudo {join} --timeout 1s"), "has not connected");
 
@@ -99,7 +99,7 @@ fn join_over_ipv6_applies_or_rejects_each_setting() {
     }
     let created = site.run(1, "sudo raftq --json cluster init --host six.example.org --api '[::]:7402'").json();
     let [join_node, join_worker] =
-        ["join_node", "join_worker"].map(|key| format!("sudo {}", created[key].as_str().expect("a command")));
+        ["join_node", "join_worker"].map(|key| format!("sudo {}", created[key].as_str().unwrap()));
     assert!(join_node.contains(" six.example.org:7402 "));
 
     write(&site, 2, CONFIG, SETTINGS);

@@ -35,8 +35,8 @@ fn new_secure_cluster_requires_tls_and_tokens() {
     let ca = ca_file(&cluster);
     let peer_ca = cluster.directory().join("ca/peer-ca.pem");
     for (flags, code, expected) in [
-        (vec!["--ca", ca.to_str().expect("text")], 4, "this cluster requires a token"),
-        (vec!["--ca", peer_ca.to_str().expect("text")], 3, "specify the CA of the nodes with --ca"),
+        (vec!["--ca", ca.to_str().unwrap()], 4, "this cluster requires a token"),
+        (vec!["--ca", peer_ca.to_str().unwrap()], 3, "specify the CA of the nodes with --ca"),
         (vec![], 3, "this port requires TLS"),
     ] {
         let arguments = [&flags[..], &["--timeout", "2s", "submit", "-q", "build", "--", "true"]].concat();
@@ -99,7 +99,7 @@ impl Crowd {
 
         // The script waits for each job, because a backlog of its jobs would delay the other clients.
         let script = Load::start(move || {
-            let id = client.post("/v1/jobs", &job).ok()["results"][0]["id"].as_u64().expect("accepted");
+            let id = client.post("/v1/jobs", &job).ok()["results"][0]["id"].as_u64().expect("the job was accepted");
             ids.lock().expect("no holder of this lock panics").insert(id);
             let mut job = client.get(&format!("/v1/jobs/{id}")).ok();
             while job["status"] != "success" {
@@ -181,9 +181,9 @@ fn half_closed_tls_client_receives_response_without_waiting() {
 fn start_insecure() -> Cluster {
     let cluster = Cluster::builder().pool_size(0).configure();
     for node in &cluster.nodes {
-        let text = fs::read_to_string(node.config_path()).expect("written");
+        let text = fs::read_to_string(node.config_path()).expect("the file was written");
         let text = cluster.nodes.iter().fold(text, |text, member| text.replace(&member.peer, &as_name(&member.peer)));
-        fs::write(node.config_path(), format!("insecure = true\n{text}")).expect("written");
+        fs::write(node.config_path(), format!("insecure = true\n{text}")).expect("the file is writable");
     }
     cluster.start_all();
     cluster.settle();
@@ -200,7 +200,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     assert!(operator.run("raftq cluster status").contains("set up TLS and tokens"));
     let crowd = Crowd::start(&cluster);
     crowd.wait_for_progress();
-    let account = nix::unistd::User::from_uid(nix::unistd::geteuid()).expect("looked up").expect("a user").name;
+    let account = nix::unistd::User::from_uid(nix::unistd::geteuid()).expect("looked up").unwrap().name;
     assert!(operator.run("raftq list --json -o submitted_by").contains(&format!("\"{account}\"")));
 
     assert!(steps[0].text.contains("steps 1 and 2 of the [manual setup]"));
@@ -225,7 +225,7 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
     wait_until_plain_requests_get(426, &cluster);
     operator.follow(&steps[6]);
     let authority = ca_file(&cluster);
-    let untrusted = ["--ca", authority.to_str().expect("text"), "list"];
+    let untrusted = ["--ca", authority.to_str().unwrap(), "list"];
     eventually("strangers are refused", SETTLE, || (Process::stderr(&cluster, &untrusted).0 == Some(4)).then_some(()));
     users.iter().for_each(|user| user.work.wait_for_progress());
     let status = operator.run("raftq cluster status");
@@ -252,7 +252,7 @@ fn wait_until_plain_requests_get(status: u16, cluster: &Cluster) {
 fn all_are_done(operator: &Operator, acknowledged: &BTreeSet<u64>) {
     let jobs = eventually("all jobs have succeeded", SETTLE, || {
         let listed = operator.run("raftq list --json --limit 100000 -o id,status 2>/dev/null");
-        let listed: Value = serde_json::from_str(&listed).expect("JSON");
+        let listed: Value = serde_json::from_str(&listed).expect("the text is JSON");
         let jobs = listed["jobs"].as_array().expect("a list").clone();
         jobs.iter().all(|job| job["status"] == "success").then_some(jobs)
     });

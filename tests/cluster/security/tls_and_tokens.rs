@@ -27,7 +27,7 @@ impl SecureCluster {
     }
 
     fn run(&self, arguments: &[&str]) -> (Option<i32>, String) {
-        let [ca, ops] = [&self.ca, &self.ops].map(|path| path.to_str().expect("text"));
+        let [ca, ops] = [&self.ca, &self.ops].map(|path| path.to_str().expect("the path is UTF-8"));
         Process::output_with(&self.cluster, &[("RAFTQ_CA", ca), ("RAFTQ_TOKEN_FILE", ops)], arguments)
     }
 
@@ -35,7 +35,7 @@ impl SecureCluster {
         let (code, printed) = self.run(&[&["--json", "--timeout", "60s"], arguments].concat());
         assert_eq!(code, Some(0), "{arguments:?}: {printed}");
         let report = printed.lines().find(|line| line.starts_with('{')).expect("a report");
-        serde_json::from_str(report).expect("JSON")
+        serde_json::from_str(report).expect("the text is JSON")
     }
 }
 
@@ -69,8 +69,8 @@ fn commands_of_a_worker_get_no_token() {
 
     let token = fs::read_to_string(&worker_token).expect("the file exists");
     let environment = [
-        ("RAFTQ_CA", fixture.ca.to_str().expect("text")),
-        ("RAFTQ_TOKEN_FILE", worker_token.to_str().expect("text")),
+        ("RAFTQ_CA", fixture.ca.to_str().unwrap()),
+        ("RAFTQ_TOKEN_FILE", worker_token.to_str().unwrap()),
         ("RAFTQ_TOKEN", token.trim()),
     ];
     let _worker = Process::start_with(cluster, "worker", &environment, &["worker", "-q", "remote", "--slots", "1"]);
@@ -81,6 +81,6 @@ fn commands_of_a_worker_get_no_token() {
     assert!(printed.contains("RAFTQ_CA="), "{printed}");
     assert!(!printed.contains("RAFTQ_TOKEN"), "{printed}");
 
-    let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("written");
+    let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).unwrap();
     assert_eq!(worker_log.matches("expires on").count(), 1, "the token expires soon: {worker_log}");
 }

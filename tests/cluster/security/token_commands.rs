@@ -26,7 +26,7 @@ fn start_cluster_with_tokens() -> (Cluster, PathBuf) {
 }
 
 fn text(path: &Path) -> &str {
-    path.to_str().expect("text")
+    path.to_str().expect("the path is UTF-8")
 }
 
 fn socket(node: &Node) -> String {
@@ -34,7 +34,7 @@ fn socket(node: &Node) -> String {
 }
 
 fn job(cluster: &Cluster, ops: &Path, id: &str) -> Value {
-    serde_json::from_str(&with_token(cluster, ops, &["show", id, "--json"]).1).expect("JSON")
+    serde_json::from_str(&with_token(cluster, ops, &["show", id, "--json"]).1).expect("the text is JSON")
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn login_stores_token_and_errors_report_its_source() {
     ] {
         let environment = [&[("XDG_CONFIG_HOME", text(&home))][..], variables].concat();
         let (_, stdout) = Process::output_with(&cluster, &environment, &["auth", "--json"]);
-        let stdout: Value = serde_json::from_str(&stdout).expect("JSON");
+        let stdout: Value = serde_json::from_str(&stdout).unwrap();
         assert_eq!(stdout["you"]["user"], user, "{variables:?}");
     }
 
@@ -89,11 +89,10 @@ fn worker_continues_with_renewed_token() {
     assert_eq!(with_token(&cluster, &ops, &submit).0, Some(0));
 
     save_token(&cluster, "w", with_token(&cluster, &ops, &["token", "renew", &old]));
-    let listed: Value =
-        serde_json::from_str(&with_token(&cluster, &ops, &["token", "list", "--json"]).1).expect("JSON");
-    let worker_tokens = listed["tokens"].as_array().expect("a list").iter().filter(|token| token["user"] == "w");
+    let listed: Value = serde_json::from_str(&with_token(&cluster, &ops, &["token", "list", "--json"]).1).unwrap();
+    let worker_tokens = listed["tokens"].as_array().unwrap().iter().filter(|token| token["user"] == "w");
     let ends: Vec<u64> = worker_tokens.filter_map(|token| token["expires_at"].as_u64()).collect();
-    let days_apart = ends[0].abs_diff(*ends.last().expect("two")).div_ceil(86_400_000);
+    let days_apart = ends[0].abs_diff(*ends.last().unwrap()).div_ceil(86_400_000);
     assert_eq!(days_apart, 364, "the old one lives for a day: {listed}");
 
     assert_eq!(with_token(&cluster, &ops, &["token", "revoke", &old]).0, Some(0));
@@ -123,7 +122,7 @@ fn worker_without_claim_permission_finishes_running_jobs() {
         let id = &fs::read_to_string(&file).expect("the file exists")[6..14];
         assert_eq!(with_token(&cluster, &ops, &[&["token"][..], change, &[id]].concat()).0, Some(0));
         for (id, end) in &jobs {
-            fs::write(end, "").expect("written");
+            fs::write(end, "").unwrap();
             eventually("the job succeeds", SETTLE, || has_status(id, "success"));
         }
 
@@ -190,19 +189,19 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
     let first = save_token(&cluster, "first", (code, token));
     let program = cluster.directory().join("raftq");
     let script = format!("#!/bin/sh\nRAFTQ_BOOTSTRAP_TOKEN_FILE='{}' exec {BINARY} \"$@\"\n", first.display());
-    fs::write(&program, script).expect("written");
-    fs::set_permissions(&program, Permissions::from_mode(0o755)).expect("allowed");
+    fs::write(&program, script).unwrap();
+    fs::set_permissions(&program, Permissions::from_mode(0o755)).unwrap();
     node.set_program(Some(&program));
 
     node.start();
     cluster.settle();
     let (_, stdout) = with_token(&cluster, &first, &["auth", "--json"]);
-    let auth: Value = serde_json::from_str(&stdout).expect("JSON");
+    let auth: Value = serde_json::from_str(&stdout).unwrap();
     assert_eq!(auth["you"]["user"], "bootstrap", "{auth}");
     assert_eq!(auth["you"]["roles"], json!(["admin"]), "{auth}");
 
     // The file is ignored once the cluster exists.
-    fs::write(&first, "nothing").expect("written");
+    fs::write(&first, "nothing").unwrap();
     node.terminate(SETTLE);
     node.start();
     eventually("the node says so", SETTLE, || node.log().contains("ignored, because the cluster exists").then_some(()));
@@ -227,7 +226,7 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
             (Process::output(&new, &restore).0 == Some(0)).then_some(())
         });
         let (_, known) = Process::output(&new, &["--server", &server, "token", "list", "--json"]);
-        serde_json::from_str::<Value>(&known).expect("JSON")["tokens"].clone()
+        serde_json::from_str::<Value>(&known).unwrap()["tokens"].clone()
     };
 
     assert_eq!(tokens_after(&["--no-tokens"]), json!([]));

@@ -19,7 +19,7 @@ fn talkative() -> Cluster {
     let cluster = Cluster::builder().configure();
     for node in &cluster.nodes {
         let file = OpenOptions::new().append(true).open(node.config_path());
-        file.and_then(|mut file| file.write_all(b"\n[log]\nlevel = \"trace\"\n")).expect("written");
+        file.and_then(|mut file| file.write_all(b"\n[log]\nlevel = \"trace\"\n")).expect("the file is writable");
     }
     cluster.start_all();
     cluster.settle();
@@ -104,12 +104,12 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
     }
 
     let backup = cluster.directory().join("backup");
-    let path = backup.to_str().expect("text");
+    let path = backup.to_str().unwrap();
     assert_eq!(with_token(&cluster, &ops, &["cluster", "backup", "--out", path]).0, Some(0));
     is_stored_nowhere(&cluster, &secret, &backup);
     assert!(has(&fs::read(&backup).expect("the file exists"), &env), "jobs are not encrypted");
 
-    let arguments = ["--token-file", ci.to_str().expect("text"), "cluster", "backup", "--out", "refused"];
+    let arguments = ["--token-file", ci.to_str().unwrap(), "cluster", "backup", "--out", "refused"];
     let (code, stderr) = Process::stderr(&cluster, &arguments);
     assert_eq!(code, Some(4), "{stderr}");
     assert!(stderr.contains("the role backup"), "{stderr}");

@@ -36,7 +36,7 @@ impl Release {
             Command::new("tar").arg("-xzf").arg(release.join("stored.tar.gz")).arg("-C").arg(&directory).status();
         assert!(unpacked.expect("tar is there").success(), "{} does not unpack", release.display());
         let answers = fs::read(directory.join("answers.json")).expect("each release has its answers");
-        Self { name, directory, answers: serde_json::from_slice(&answers).expect("JSON") }
+        Self { name, directory, answers: serde_json::from_slice(&answers).expect("the text is JSON") }
     }
 
     /// Returns a wall clock offset at which none of the stored schedules and delays is due.
@@ -93,7 +93,7 @@ impl Release {
 fn releases() -> Vec<PathBuf> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released");
     let entries = fs::read_dir(directory).expect("there has been a release");
-    let mut releases: Vec<_> = entries.map(|entry| entry.expect("readable").path()).collect();
+    let mut releases: Vec<_> = entries.map(|entry| entry.expect("the directory entry is readable").path()).collect();
     releases.sort();
     assert!(!releases.is_empty(), "there has been a release");
     releases
@@ -269,7 +269,7 @@ fn resubmit_keyed_commands(release: &Release, session: &Session) {
     let table = release.directory.join("lanes.csv");
     fs::write(&table, "lane,depth\na,1\nb,2\n").expect("a file can be written");
     let mut arguments = vec!["submit", "--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/"];
-    arguments.extend(["--key", "lane", "--table", table.to_str().expect("text"), "--", "echo", "{depth}"]);
+    arguments.extend(["--key", "lane", "--table", table.to_str().expect("the path is UTF-8"), "--", "echo", "{depth}"]);
 
     let (code, stdout) = Process::output(session.cluster, &arguments);
 
@@ -385,7 +385,7 @@ fn restore_backup_of_each_release_preserves_state() {
 
         let file = release.directory.join("backup.raftq");
         let restore = || {
-            let (code, _) = Process::output(&cluster, &["cluster", "restore", file.to_str().expect("text")]);
+            let (code, _) = Process::output(&cluster, &["cluster", "restore", file.to_str().unwrap()]);
             (code == Some(0)).then_some(())
         };
         eventually("the nodes accept the backup", crate::harness::SETTLE, restore);

@@ -14,7 +14,7 @@ const HOST: &str = "127.0.0.142";
 #[test]
 fn start_with_data_that_crashed_a_release_succeeds() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stopped");
-    let archives: Vec<_> = fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable")).collect();
+    let archives: Vec<_> = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap()).collect();
     assert!(!archives.is_empty());
     let cluster = Cluster::builder().nodes(1).on_host(HOST).configure();
     let node = cluster.node(1);

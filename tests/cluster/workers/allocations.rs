@@ -8,7 +8,7 @@ use crate::harness::{Cli, Cluster};
 fn worker_at_its_deadline_interrupts_job_unless_allocation_was_extended() {
     let cluster = Cluster::builder().nodes(1).start();
     let squeue = cluster.directory().join("squeue");
-    fs::write(&squeue, "#!/bin/sh\necho $TIME_LEFT\n").expect("written");
+    fs::write(&squeue, "#!/bin/sh\necho $TIME_LEFT\n").unwrap();
     fs::set_permissions(&squeue, fs::Permissions::from_mode(0o755)).expect("the test owns the file");
 
     let directory = cluster.directory();

@@ -33,8 +33,7 @@ fn binary_logs_and_checkpoints_are_delivered_without_failure() {
         let job = session.wait_status(id, "success");
         assert_eq!(result(&job), &json!(200_000), "{queue}: {job}");
         let log = session.get(&format!("/v1/jobs/{id}/log")).ok();
-        let texts: Vec<&str> =
-            log["log"].as_array().expect("lines").iter().filter_map(|line| line["text"].as_str()).collect();
+        let texts: Vec<&str> = log["log"].as_array().unwrap().iter().filter_map(|line| line["text"].as_str()).collect();
         assert_eq!(texts.len(), 2, "{queue}: {texts:?}");
         assert!(texts[0].starts_with('\u{fffd}'), "{queue}: {texts:?}");
         assert_eq!(texts[1], "told", "{queue}: {texts:?}");

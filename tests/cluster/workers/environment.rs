@@ -22,7 +22,7 @@ fn submit_with_env_inherit_reaches_pool_and_remote_commands() {
             let (code, printed) = Process::output_with(&cluster, &SHELL, &arguments);
             assert_eq!(code, Some(0), "{queue}: {printed}");
             let first = printed.lines().next().unwrap_or_default();
-            let id = serde_json::from_str::<serde_json::Value>(first).expect("JSON")["id"].as_u64().expect("an id");
+            let id = serde_json::from_str::<serde_json::Value>(first).unwrap()["id"].as_u64().unwrap();
             session.job(id)["ops"][0]["result"].clone()
         };
         assert_eq!(submit(&["--env-inherit"]), "a b,flag,c", "{queue}");
@@ -48,7 +48,7 @@ fn submit_large_batch_preserves_each_environment() {
 
     Process::output_with(&cluster, &[], &["worker", "--queue", &session.queue, "--exit-when-idle"]);
     for build in run {
-        let id = submitted[build]["id"].as_u64().expect("an id");
+        let id = submitted[build]["id"].as_u64().unwrap();
         assert_eq!(session.job(id)["ops"][0]["result"], build.to_string());
     }
 }

@@ -22,7 +22,7 @@ fn worker_offers_freed_memory_without_waiting_for_open_claim() {
     eventually("the last job succeeds", ALL_JOBS_TIMEOUT, || (session.status(ids[7]) == "success").then_some(()));
 
     let expected: Vec<String> = ids.iter().flat_map(|id| [format!("start {id}"), format!("end {id}")]).collect();
-    let order = fs::read_to_string(cluster.directory().join("order")).expect("readable");
+    let order = fs::read_to_string(cluster.directory().join("order")).unwrap();
     assert_eq!(order.lines().collect::<Vec<_>>(), expected);
 }
 

@@ -42,7 +42,7 @@ fn running_stream_on_a_disk_that_fills_up_stops_growing() {
     eventually("the first lines are stored", SOON, || (stored_bytes(leader, 1) == length).then_some(()));
 
     leader.fail(little_space(&cluster));
-    fs::write(cluster.directory().join("go"), "").expect("written");
+    fs::write(cluster.directory().join("go"), "").unwrap();
     session.wait_status(id, "success");
 
     let lost = Some(seq_output(2_000_000).len() as u64);
@@ -68,11 +68,10 @@ fn corrupt_file_is_never_served_and_is_repaired() {
     let expected = run_verbose_job(&cluster);
     wait_for_output_copy(&cluster);
 
-    let path =
-        fs::read_dir(output_directory(cluster.leader())).expect("readable").flatten().next().expect("a file").path();
+    let path = fs::read_dir(output_directory(cluster.leader())).unwrap().flatten().next().unwrap().path();
     for node in &cluster.nodes {
-        let file = fs::OpenOptions::new().write(true).open(&path).expect("writable");
-        file.write_all_at(b"X", 500_001).expect("written");
+        let file = fs::OpenOptions::new().write(true).open(&path).unwrap();
+        file.write_all_at(b"X", 500_001).unwrap();
         let range = Call::get("/v1/jobs/1/output/stdout").header("range", "bytes=500000-500009");
         assert_eq!(cluster.client_of(node).call(range).text, expected[500_000..500_010]);
         assert_same_text(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
@@ -85,7 +84,7 @@ fn corrupt_file_is_never_served_and_is_repaired() {
 fn deleted_second_copy_is_recreated() {
     let cluster = Cluster::start();
     let expected = run_verbose_job(&cluster);
-    fs::remove_dir_all(wait_for_output_copy(&cluster).data_dir().join("output")).expect("removed");
+    fs::remove_dir_all(wait_for_output_copy(&cluster).data_dir().join("output")).unwrap();
     eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) >= 2).then_some(()));
 }
 
@@ -170,5 +169,5 @@ fn copy_on_a_member_of_an_older_version_is_verified() {
     let value = |name: &str| metric(&cluster, upgraded, name);
     let is_verified = || value("raftq_output_bytes") > Some(0) && value("raftq_output_unreplicated") == Some(0);
     eventually("the copy is verified", SOON, || is_verified().then_some(()));
-    assert_eq!(fs::read_dir(output_directory(upgraded)).expect("readable").count(), 1, "the marker file is gone");
+    assert_eq!(fs::read_dir(output_directory(upgraded)).unwrap().count(), 1, "the marker file is gone");
 }

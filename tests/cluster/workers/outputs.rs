@@ -79,7 +79,7 @@ fn low_disk_space_drops_output_without_failing_commands() {
     let little = Fault::LowSpace(reserve / 3 * 2);
     let has_notice = || {
         let problems = session.get("/v1/health").ok()["problems"].clone();
-        problems.as_array().expect("a list").iter().any(|problem| problem["code"] == "output")
+        problems.as_array().unwrap().iter().any(|problem| problem["code"] == "output")
     };
     let expected = seq_output(200_000);
     let run = || Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000; sleep 1"]).0;
@@ -107,7 +107,7 @@ fn watch_attempts_with_same_number_prints_them_in_order() {
     let spec = json!({ "queue": "remote", "shell": line, "cwd": cluster.directory(), "lease_ms": 60_000 });
     let id = session.submit(&spec).to_string();
     let watch = Process::start(&cluster, "watch", &["watch", &id]);
-    let log = |name: &str| fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("readable");
+    let log = |name: &str| fs::read_to_string(cluster.directory().join(format!("{name}.log"))).unwrap();
     eventually("the first attempt is printed", SOON, || log("watch").contains("\n1000\n").then_some(()));
     worker.interrupt();
     eventually("the worker has heard", SOON, || log("worker").contains("again to kill them").then_some(()));
@@ -131,7 +131,7 @@ fn watch_during_backoff_prints_retry_time() {
     let spec = json!({ "shell": "echo tried; exit 1", "retries": 1, "backoff": { "base_ms": 3_600_000, "cap_ms": 3_600_000 } });
     let id = Session::new(&cluster, "default").submit(&spec).to_string();
     let _watch = Process::start(&cluster, "watch", &["watch", &id]);
-    let printed = || fs::read_to_string(cluster.directory().join("watch.log")).expect("readable");
+    let printed = || fs::read_to_string(cluster.directory().join("watch.log")).unwrap();
     let expected = format!("job {id} is waiting until ");
     eventually("it says so", SOON, || (printed().contains("tried\n") && printed().contains(&expected)).then_some(()));
 }
@@ -198,10 +198,10 @@ fn partitioned_worker_buffers_output() {
     let node = &cluster.nodes[0];
     // Advertise the proxy's address to clients and workers.
     let proxy = cluster.wires.start_proxy(node.id, &node.api);
-    let text = fs::read_to_string(node.config_path()).expect("written");
+    let text = fs::read_to_string(node.config_path()).unwrap();
     let (own, members) = text.split_once("[[member]]").expect("it is a founder");
     let text = format!("{own}advertise_api = \"{proxy}\"\n\n[[member]]{}", members.replace(&node.api, &proxy));
-    fs::write(node.config_path(), text).expect("writable");
+    fs::write(node.config_path(), text).unwrap();
 
     cluster.start_all();
     cluster.settle();
@@ -292,8 +292,8 @@ fn remove_member_waits_for_output_copies_and_resumes_on_retry() {
     for job in [1, 2] {
         Session::new(&cluster, "q").submit(&json!({ "body": "x" }));
         let directory = removed.data_dir().join(format!("output/0/{job}"));
-        fs::create_dir_all(&directory).expect("created");
-        File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).expect("created");
+        fs::create_dir_all(&directory).unwrap();
+        File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(60_000_000)).unwrap();
     }
 
     let remove = ["cluster", "remove", &removed.id.to_string()];
@@ -344,7 +344,7 @@ fn output_during_rolling_upgrade_is_complete() {
 
         let old_client = Process::start_version(&released, &cluster, "old-client", &["logs", &jobs.to_string()]);
         assert_eq!(old_client.ended(SOON), Some(0), "{stage}");
-        let text = fs::read_to_string(cluster.directory().join("old-client.log")).expect("readable");
+        let text = fs::read_to_string(cluster.directory().join("old-client.log")).unwrap();
         assert_same_text(&text, &expected, &format!("{stage}: logs of the released version"));
     }
 }
@@ -402,9 +402,9 @@ fn worker_that_loses_output_is_counted() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "far");
     let scratch = cluster.directory().join("scratch-of-worker");
-    fs::create_dir(&scratch).expect("created");
+    fs::create_dir(&scratch).unwrap();
     let _worker =
-        Process::start(&cluster, "worker", &["worker", "-q", "far", "--scratch-dir", scratch.to_str().expect("text")]);
+        Process::start(&cluster, "worker", &["worker", "-q", "far", "--scratch-dir", scratch.to_str().unwrap()]);
 
     let line = r#"for own in */; do touch "$own/output"; done; seq 100000"#;
     session.submit(&json!({ "queue": "far", "shell": line, "cwd": scratch }));

@@ -59,7 +59,7 @@ fn repeated_crashes_strand_no_short_job() {
     let session = Session::new(&cluster, "q");
     let scratch = cluster.directory().join("scratch");
     let spec = json!({"queue": "short", "argv": ["true"], "lease_ms": 3_600_000, "lost_limit": 10});
-    let succeeded = || session.get("/v1/stats").ok()["totals"]["success"].as_u64().expect("a count");
+    let succeeded = || session.get("/v1/stats").ok()["totals"]["success"].as_u64().unwrap();
 
     for round in 1..=3 {
         session.submit_each(&vec![spec.clone(); 200]);
@@ -98,9 +98,9 @@ fn worker_does_not_report_jobs_of_other_machine() {
     let (worker, id, root) = start_busy_worker(&cluster, &scratch);
 
     worker.end_with(Signal::SIGKILL, SETTLE);
-    fs::write(root.join("lock"), "another boot").expect("writable");
-    let record = fs::read_to_string(root.join("instance")).expect("readable");
-    fs::write(root.join("instance"), record.replace(r#""host":""#, r#""host":"other-"#)).expect("writable");
+    fs::write(root.join("lock"), "another boot").unwrap();
+    let record = fs::read_to_string(root.join("instance")).unwrap();
+    fs::write(root.join("instance"), record.replace(r#""host":""#, r#""host":"other-"#)).unwrap();
 
     check_not_reported(&cluster, &scratch, id);
 }
@@ -109,12 +109,12 @@ fn worker_does_not_report_jobs_of_other_machine() {
 fn restarted_worker_reports_jobs_from_before_reboot() {
     let cluster = Cluster::of_one();
     // The cluster's directory can be in memory, and only a local disk is evidence of a reboot.
-    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let scratch = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let (worker, id, root) = start_busy_worker(&cluster, scratch.path());
 
     fs::remove_file(root.join("supervisor")).expect("the file exists");
     worker.end_with(Signal::SIGKILL, SETTLE);
-    fs::write(root.join("lock"), "another boot").expect("writable");
+    fs::write(root.join("lock"), "another boot").unwrap();
 
     let _second = start_worker(&cluster, scratch.path(), "second");
     assert_eq!(Session::new(&cluster, "q").wait_status(id, "queued")["lost"], 1);

@@ -65,7 +65,7 @@ fn worker_stops_prefetching_while_reports_are_pending() {
     eventually("all jobs have succeeded", 3 * SETTLE, || {
         let stats = session.get("/v1/stats").ok();
         // One slot prefetches at most 48 jobs, and each request reports the jobs of the previous claim.
-        assert!(stats["live"]["running"].as_u64().expect("a count") <= 2 * 49, "{stats}");
+        assert!(stats["live"]["running"].as_u64().unwrap() <= 2 * 49, "{stats}");
         (stats["totals"]["success"] == 200).then_some(())
     });
     assert_eq!(session.get("/v1/stats").ok()["live"]["queued"], 200);

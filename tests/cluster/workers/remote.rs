@@ -92,7 +92,7 @@ fn worker_batches_reports_despite_one_expired_lease() {
     // The commands exit while the worker is paused. The job with the short lease is lost, because its lease expires
     // first.
     worker.pause();
-    fs::write(&go, "").expect("writable");
+    fs::write(&go, "").unwrap();
     session.wait_status(lost, "queued");
     worker.resume();
 
@@ -135,7 +135,7 @@ fn failover_loses_no_job_of_remote_worker() {
     // This wait outlasts the lease, so the worker must renew the lease with the new leader.
     stays("the job is held", Duration::from_secs(5), || session.status(id) == "running");
 
-    fs::write(&go, "").expect("writable");
+    fs::write(&go, "").unwrap();
     let job = session.wait_status(id, "success");
     assert_eq!(job["attempts"], 1, "{job}");
     assert_eq!(job["lost"], 0, "{job}");
@@ -201,7 +201,7 @@ fn worker_with_exit_when_idle_runs_all_jobs_first() {
     assert!(ids.iter().all(|id| session.status(*id) == "success"));
 
     let left = session.get("/v1/workers").ok();
-    let names = left["workers"].as_array().expect("a list").iter().map(|worker| worker["kind"].clone());
+    let names = left["workers"].as_array().unwrap().iter().map(|worker| worker["kind"].clone());
     assert_eq!(names.filter(|kind| kind == "runner").count(), 0, "it has left the registry: {left}");
 }
 
@@ -271,7 +271,7 @@ fn stop_worker_without_leader_kills_commands_and_reports_lost_results() {
     leave_a_minority(&cluster);
     assert_eq!(worker.end_with(Signal::SIGTERM, END_UNSERVED), Some(6), "the cluster was not told");
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists(), "its command goes with it");
-    let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
+    let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).unwrap();
     assert!(worker_log.contains("cannot report the results of some jobs"), "{worker_log}");
 
     cluster.heal();
@@ -289,7 +289,7 @@ fn second_signal_to_worker_kills_commands() {
     eventually("it ignores the signal", Duration::from_secs(20), || (log(&session, id) == ["deaf"]).then_some(()));
 
     worker.interrupt();
-    let worker_log = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
+    let worker_log = || fs::read_to_string(cluster.directory().join("worker.log")).unwrap();
     eventually("it has heard", Duration::from_secs(20), || worker_log().contains("again to kill them").then_some(()));
 
     assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(20)), Some(0), "{}", worker_log());
@@ -308,7 +308,7 @@ fn wait_for_unserved_job_prints_reason_once() {
     let waiting = commands.map(|command| Process::start(&cluster, command, &[command, &id.to_string()]));
 
     let logged = |command: &str| {
-        let worker_log = fs::read_to_string(cluster.directory().join(format!("{command}.log"))).expect("readable");
+        let worker_log = fs::read_to_string(cluster.directory().join(format!("{command}.log"))).unwrap();
         worker_log.matches(&format!("job {id} is waiting: ")).count()
     };
     eventually("both say why", Duration::from_secs(30), || {

@@ -97,7 +97,7 @@ fn sigterm_to_node_and_commands_reruns_jobs() {
     term(&[node]);
     eventually("the node has heard it", SOON, || leader.log().contains("stopping gracefully").then_some(()));
     term(&commands);
-    fs::write(cluster.directory().join("told"), "").expect("writable");
+    fs::write(cluster.directory().join("told"), "").unwrap();
 
     leader.wait_exit(SOON);
     check_ends(&cluster, &session, &ids);
@@ -147,7 +147,7 @@ fn stalls_of_a_busy_leader_bury_no_job() {
 
     let count = |status: &str| {
         let response = session.get(&format!("/v1/jobs?status={status}&limit=1")).ok();
-        response["jobs"].as_array().expect("a list").len()
+        response["jobs"].as_array().unwrap().len()
     };
     eventually("all have ended", SOON * 4, || {
         assert_eq!(count("buried"), 0, "{}", session.get("/v1/jobs?status=buried&limit=1&fields=id,ops").ok());
@@ -171,13 +171,13 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     cluster.nodes.iter().for_each(|node| node.fail(FULL));
     let is_full = || cluster.status(cluster.leader())["space"] == "full";
     eventually("the watermark is noticed", SOON, || is_full().then_some(()));
-    fs::write(&go, "").expect("writable");
+    fs::write(&go, "").unwrap();
     stays("the cluster does not record the finished command", Duration::from_secs(3), || {
         session.status(ids[0]) == "running"
     });
 
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
-    fs::write(&end, "").expect("writable");
+    fs::write(&end, "").unwrap();
     for id in ids {
         let job = session.wait_status(id, "success");
         assert_eq!(job["attempts"], 1, "{job}");
@@ -227,7 +227,7 @@ fn forget_worker_with_force_requeues_its_jobs() {
 
     session.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
     let (code, printed) = forget(&["--force"]);
-    let printed: Value = serde_json::from_str(&printed).expect("JSON");
+    let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(code, Some(0));
     assert_eq!(printed, json!({"id": "tester", "removed": true, "lost": ids}));
     let statuses: Vec<String> = ids.iter().map(|id| session.status(*id)).collect();
@@ -280,7 +280,7 @@ fn shared_scratch_directory_isolates_files_of_each_process() {
     follower.start();
     cluster.wait_ready(follower);
 
-    fs::write(cluster.directory().join("go"), "").expect("writable");
+    fs::write(cluster.directory().join("go"), "").unwrap();
     for (queue, id) in jobs {
         assert_eq!(session.wait_status(id, "success")["ops"][0]["result"], json!({ "of": queue }));
     }

@@ -67,7 +67,7 @@ fn grace_period_outlasts_default_after_cancel_and_time_limit() {
             .all(|(canceled, late)| session.status(*canceled) == "canceling" && session.status(*late) == "running")
     });
 
-    fs::write(cluster.directory().join("exit"), "").expect("writable");
+    fs::write(cluster.directory().join("exit"), "").unwrap();
     for (canceled, late) in jobs {
         session.wait_status(canceled, "canceled");
         let job = session.wait_status(late, "buried");
@@ -148,7 +148,7 @@ fn submit_and_edit_set_grace_period_and_time_limit_of_any_kind() {
     let (code, id) = Process::output(&cluster, &["submit", "--kind", "mail", "--time-limit", "90s", "--grace", "2m"]);
     assert_eq!(code, Some(0));
     let id = id.trim();
-    let job = || session.job(id.parse().expect("an ID"));
+    let job = || session.job(id.parse().unwrap());
     assert_eq!(job()["ops"][0]["timeout_s"], 90);
     assert_eq!(job()["grace_s"], 120);
 

@@ -22,7 +22,7 @@ fn cluster() -> Option<Cluster> {
     let cluster = Cluster::builder().nodes(1).configure();
     fs::set_permissions(cluster.directory(), Permissions::from_mode(0o711)).expect("the test owns the file");
     let config = OpenOptions::new().append(true).open(cluster.node(1).config_path());
-    config.and_then(|mut file| file.write_all(SETTINGS.as_bytes())).expect("written");
+    config.and_then(|mut file| file.write_all(SETTINGS.as_bytes())).expect("the file is writable");
     cluster.start_all();
     cluster.settle();
     Some(cluster)
@@ -31,14 +31,14 @@ fn cluster() -> Option<Cluster> {
 /// Runs a shell command as a job. Returns whether the job succeeded, and its output.
 fn shell(cluster: &Cluster, token: &Path, flags: &[&str], line: &str) -> (bool, String) {
     let arguments = [&["submit", "--follow", "--cwd", "/"], flags, &["--shell", line]].concat();
-    let token = [("RAFTQ_TOKEN_FILE", token.to_str().expect("text"))];
+    let token = [("RAFTQ_TOKEN_FILE", token.to_str().expect("the path is UTF-8"))];
     let token = if token[0].1.is_empty() { &token[..0] } else { &token[..] };
     let (code, printed) = Process::output_with(cluster, token, &arguments);
     (code == Some(0), printed.trim().to_owned())
 }
 
 fn owned_by(user: &str, path: PathBuf, text: &str) -> PathBuf {
-    fs::write(&path, text).expect("written");
+    fs::write(&path, text).expect("the file is writable");
     fs::set_permissions(&path, Permissions::from_mode(0o400)).expect("the test owns the file");
     let user = User::from_name(user).expect("looked up").expect("known everywhere");
     chown(&path, Some(user.uid.as_raw()), None).expect("we are root");
@@ -73,7 +73,7 @@ fn secrets_in_env_file_are_not_stored() {
     let secret = format!("canary{:016x}", rand::random::<u64>());
     let file = cluster.directory().join("secrets.env");
     let file = owned_by("daemon", file, &format!("# for the test\nSECRET='{secret}'\nOWN=file\nRAFTQ_JOB_ID=0\n"));
-    let path = file.to_str().expect("text");
+    let path = file.to_str().unwrap();
     let shell = |flags: &[&str], line: &str| shell(&cluster, Path::new(""), flags, line);
 
     let outcome = shell(&["--env-file", path, "-e", "OWN=spec"], "echo ${#SECRET} $OWN $((RAFTQ_JOB_ID > 0))");
@@ -81,7 +81,7 @@ fn secrets_in_env_file_are_not_stored() {
     assert!(!shell(&["--env-file", path, "--run-as", "nobody"], "true").0, "nobody can't read it");
 
     let everything = std::process::Command::new("grep").args(["-rl", &secret]).arg(cluster.directory()).output();
-    let found = String::from_utf8(everything.expect("grep runs").stdout).expect("text");
+    let found = String::from_utf8(everything.expect("grep runs").stdout).unwrap();
     assert_eq!(found.trim(), path);
 }
 
@@ -94,15 +94,15 @@ fn token_run_as_determines_command_user() {
         eventually("a token is made", SETTLE, || {
             let (code, token) = Process::output(&cluster, &arguments);
             let file = cluster.directory().join(arguments[4]);
-            (code == Some(0)).then(|| fs::write(&file, token).map(|()| file).expect("written"))
+            (code == Some(0)).then(|| fs::write(&file, token).map(|()| file).unwrap())
         })
     };
 
     let ops = create(&["ops", "--role", "admin"]);
     let ci = create(&["ci", "--role", "submit", "--role", "read", "--run-as", "nobody"]);
-    let ops_token = [("RAFTQ_TOKEN_FILE", ops.to_str().expect("text"))];
+    let ops_token = [("RAFTQ_TOKEN_FILE", ops.to_str().unwrap())];
     let (_, listed) = Process::output_with(&cluster, &ops_token, &["token", "list", "--json"]);
-    let listed: Value = serde_json::from_str(&listed).expect("JSON");
+    let listed: Value = serde_json::from_str(&listed).unwrap();
     assert!(
         listed["tokens"].as_array().is_some_and(|all| all.iter().any(|entry| entry["run_as"] == "nobody")),
         "{listed}"

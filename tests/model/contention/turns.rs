@@ -180,6 +180,6 @@ fn queue_position_behind_many_tenants_reaches_the_maximum() {
 fn equal_turns(cluster: &Cluster, tenants: &[&str], is_counted: impl Fn(&Spec) -> bool) -> Verdict {
     let counts: Vec<usize> = tenants.iter().map(|tenant| cluster.count(tenant, &is_counted)).collect();
     let least = counts.iter().min().expect("there are tenants");
-    let maximum = counts.iter().max().expect("likewise");
+    let maximum = counts.iter().max().expect("there are counts");
     require(*least > 2 && maximum - least <= 2, || format!("{tenants:?} got {counts:?} turns"))
 }

@@ -169,7 +169,7 @@ fn change_steps_from_previous_level_lists_only_the_changes_and_keeps_the_order()
     assert_eq!(changed_after(&replica, id, 0), [2, 3]);
     assert_eq!(changed_after(&replica, id, 2), [3]);
 
-    let orders: Vec<_> = replica.steps(id).into_iter().map(|step| step.order.expect("an outcome")).collect();
+    let orders: Vec<_> = replica.steps(id).into_iter().map(|step| step.order.unwrap()).collect();
     assert!(orders.is_sorted_by(|a, b| a < b), "{orders:?}");
 }
 

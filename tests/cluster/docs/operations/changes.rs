@@ -15,7 +15,8 @@ use crate::harness::{
 fn role(site: &Site, id: u64) -> String {
     let members = site.cluster.status(site.cluster.leader())["members"].clone();
     let member = members.as_array().expect("a list").iter().find(|member| member["id"] == id).cloned();
-    member.map_or_else(|| "none".to_owned(), |member| member["role"].as_str().expect("text").to_owned())
+    member
+        .map_or_else(|| "none".to_owned(), |member| member["role"].as_str().expect("the value is a string").to_owned())
 }
 
 #[test]
@@ -70,7 +71,7 @@ fn node_moves_to_another_machine() {
     site.cluster.relocate(3);
     site.place(3, 33);
     let node = site.cluster.node(3);
-    fs::write(&path, file.replace(&api, &node.api).replace(&peer, &node.peer)).expect("written");
+    fs::write(&path, file.replace(&api, &node.api).replace(&peer, &node.peer)).unwrap();
     site.start(33);
     site.run(1, &announce);
     site.wait_for_catch_up(33, "raftq cluster status");

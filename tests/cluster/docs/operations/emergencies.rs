@@ -167,12 +167,12 @@ fn corrupt_file_procedure_replaces_node_without_loss() {
     let node = site.node(3);
     node.kill();
     let file = node.data_dir().join("log/00000001.log");
-    let damaged: Vec<u8> = fs::read(&file).expect("readable").iter().map(|byte| byte ^ 0x55).collect();
-    fs::write(&file, &damaged).expect("writable");
+    let damaged: Vec<u8> = fs::read(&file).unwrap().iter().map(|byte| byte ^ 0x55).collect();
+    fs::write(&file, &damaged).unwrap();
 
     node.start_with(&[]);
     assert!(!node.wait_exit(Duration::from_secs(30)).success(), "it started");
-    for part in [file.to_str().expect("text"), "docs/operations/runbooks.md, `A file is corrupt`"] {
+    for part in [file.to_str().unwrap(), "docs/operations/runbooks.md, `A file is corrupt`"] {
         assert!(node.log().contains(part), "{part}: {}", node.log());
     }
 
@@ -198,10 +198,10 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     let directory = site.cluster.directory().to_owned();
     let config = directory.join("old.toml");
     let data = directory.join("old");
-    fs::copy(site.node(3).config_path(), &config).expect("copied");
+    fs::copy(site.node(3).config_path(), &config).unwrap();
     run_example(&site.cluster, &format!("cp -a '{}' '{}'", site.node(3).data_dir().display(), data.display()));
 
-    let [config, data] = [&config, &data].map(|path| path.to_str().expect("text"));
+    let [config, data] = [&config, &data].map(|path| path.to_str().unwrap());
     let copy = Process::start(&site.cluster, "old", &["node", "--config", config, "--data-dir", data]);
     let old = site.node(3).api.clone();
     eventually("the old machine serves", SETTLE, || {

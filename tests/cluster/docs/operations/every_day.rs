@@ -62,8 +62,8 @@ fn full_shutdown_and_restart_lose_no_job() {
     site.start(3);
     traffic.finish(&site.cluster).assert_consistent(&["drained"], once);
     let (_, holds) = Process::output(&site.cluster, &["--json", "cluster", "verify", "before.raftq"]);
-    let holds: serde_json::Value = serde_json::from_str(&holds).expect("JSON");
-    let jobs = ["live_jobs", "ended_jobs"].map(|count| holds[count].as_u64().expect("a count"));
+    let holds: serde_json::Value = serde_json::from_str(&holds).unwrap();
+    let jobs = ["live_jobs", "ended_jobs"].map(|count| holds[count].as_u64().unwrap());
     assert_eq!(jobs.iter().sum::<u64>(), acknowledged as u64, "{holds}");
 }
 

@@ -16,7 +16,9 @@ use crate::harness::{
 
 /// Returns the only backup. Retention deletes all but the newest backup of each hour.
 fn backup(site: &Site) -> PathBuf {
-    let files = fs::read_dir(site.backups()).expect("readable").map(|entry| entry.expect("readable").path());
+    let files = fs::read_dir(site.backups())
+        .expect("the directory is readable")
+        .map(|entry| entry.expect("the directory entry is readable").path());
     let found: Vec<_> = files.collect();
     let [backup] = &found[..] else { panic!("{found:?}") };
     backup.clone()
@@ -32,10 +34,9 @@ fn backup_timer_works_with_required_tokens() {
     let before = traffic.acknowledged();
     site.run(1, &enable);
     let created = backup(&site);
-    let (code, holds) =
-        Process::output(&site.cluster, &["--json", "cluster", "verify", created.to_str().expect("text")]);
+    let (code, holds) = Process::output(&site.cluster, &["--json", "cluster", "verify", created.to_str().unwrap()]);
     assert_eq!(code, Some(0), "{holds}");
-    let holds: Value = serde_json::from_str(&holds).expect("JSON");
+    let holds: Value = serde_json::from_str(&holds).unwrap();
     assert!(holds["last_job"].as_u64() >= before.last().copied(), "{holds}");
     traffic.finish(&site.cluster).assert_consistent(&[], once);
 

@@ -96,7 +96,7 @@ impl<'c> Operator<'c> {
                 let text = self.ours(node, text);
                 match language.as_str() {
                     "toml" => configure(node, &text),
-                    "sh" => fs::write(self.etc(node).join("default"), text).expect("written"),
+                    "sh" => fs::write(self.etc(node).join("default"), text).expect("the file is writable"),
                     _ => commands(&text).for_each(|command| self.command(node, command)),
                 }
             }
@@ -154,8 +154,12 @@ impl<'c> Operator<'c> {
     pub fn start_worker(&mut self, defaults: &Path) {
         let text = fs::read_to_string(defaults).expect("the page has written it");
         let variables: Vec<(&str, &str)> = text.lines().filter_map(|line| line.split_once('=')).collect();
-        let flags =
-            variables.iter().find(|(name, _)| *name == "RAFTQ_WORKER_FLAGS").expect("named").1.trim_matches('"');
+        let flags = variables
+            .iter()
+            .find(|(name, _)| *name == "RAFTQ_WORKER_FLAGS")
+            .expect("the worker flags are set")
+            .1
+            .trim_matches('"');
         let arguments: Vec<&str> = ["worker"].into_iter().chain(flags.split(' ')).collect();
         self.worker = Some(Process::start_with(self.cluster, "worker", &variables, &arguments));
     }
@@ -190,10 +194,11 @@ impl<'c> Operator<'c> {
 /// Writes a complete configuration, or appends a section to the existing configuration.
 pub fn configure(node: &Node, text: &str) {
     if text.starts_with("id = ") {
-        return fs::write(node.config_path(), format!("{text}\n[raft]\nprofile = \"test\"\n")).expect("written");
+        return fs::write(node.config_path(), format!("{text}\n[raft]\nprofile = \"test\"\n"))
+            .expect("the file is writable");
     }
     let file = OpenOptions::new().append(true).open(node.config_path());
-    file.and_then(|mut file| write!(file, "\n{text}")).expect("written");
+    file.and_then(|mut file| write!(file, "\n{text}")).expect("the file is writable");
 }
 
 /// Returns the commands of a console block, without their output.
@@ -217,7 +222,7 @@ fn change_settings(node: &Node, changes: &str) {
 fn change(node: &Node, from: &str, to: &str) {
     let text = fs::read_to_string(node.config_path()).expect("the file exists");
     assert!(text.contains(from), "{text}");
-    fs::write(node.config_path(), text.replace(from, to)).expect("written");
+    fs::write(node.config_path(), text.replace(from, to)).expect("the file is writable");
 }
 
 fn reload(node: &Node) {

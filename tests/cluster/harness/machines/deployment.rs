@@ -29,7 +29,10 @@ impl Deployment {
         let printed = self.run(1, init).stdout;
         for (machine, join) in [(2, join_node), (3, join_node), (4, join_worker)] {
             let start = join.strip_suffix("TOKEN").expect("a placeholder");
-            self.run(machine, printed.lines().map(str::trim).find(|line| line.starts_with(start)).expect("printed"));
+            self.run(
+                machine,
+                printed.lines().map(str::trim).find(|line| line.starts_with(start)).expect("the line was printed"),
+            );
         }
         printed
     }

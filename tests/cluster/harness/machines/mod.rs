@@ -97,7 +97,7 @@ impl Machines {
         self.namespaces.push(child.expect("unshare from util-linux is installed"));
         let output = self.namespaces.last_mut().and_then(|child| child.stdout.as_mut()).expect("it is piped");
         let mut line = String::new();
-        BufReader::new(output).read_line(&mut line).expect("text");
+        BufReader::new(output).read_line(&mut line).expect("the text is readable");
         assert_eq!(line, "ready\n", "cannot set up a namespace");
     }
 }

@@ -38,7 +38,7 @@ impl Lsf {
     }
 
     fn write(&self, name: &str, text: &str) {
-        fs::write(self.directory.join(name), text).expect("writable");
+        fs::write(self.directory.join(name), text).expect("the file is writable");
     }
 
     fn read(&self, name: &str) -> String {
@@ -47,7 +47,7 @@ impl Lsf {
 
     /// Returns the entries of running and pending workers.
     fn entries(&self) -> Vec<PathBuf> {
-        let all = fs::read_dir(&self.directory).expect("readable").flatten().map(|entry| entry.path());
+        let all = fs::read_dir(&self.directory).expect("the directory is readable").flatten().map(|entry| entry.path());
         all.filter(|path| path.to_string_lossy().ends_with(']')).collect()
     }
 
@@ -133,7 +133,7 @@ fn autoscale_on_lsf_adapts_to_site_units_and_limits() {
     let op = || session.get(&format!("/v1/jobs/{id}")).ok()["ops"][0].clone();
     let before = op();
     let entry = lsf.entries().pop().expect("a worker runs");
-    let pid = fs::read_to_string(entry.join("pid")).expect("it runs").trim().parse().expect("a number");
+    let pid = fs::read_to_string(entry.join("pid")).expect("it runs").trim().parse().unwrap();
     nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGUSR2)
         .expect("the process exists");
     let op = eventually("the job runs in the next allocation", SOON, || {

@@ -37,7 +37,7 @@ impl Slurm {
             return Err("a Slurm of its own needs root".to_owned());
         }
 
-        let lock = File::create(std::env::temp_dir().join("raftq-test-slurm.lock")).expect("writable");
+        let lock = File::create(std::env::temp_dir().join("raftq-test-slurm.lock")).expect("the file is writable");
         let lock = Flock::lock(lock, FlockArg::LockExclusive).expect("it can be locked");
         if PORTS.into_iter().any(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_err()) {
             return Err(format!("one of the ports {PORTS:?} is taken"));
@@ -66,12 +66,12 @@ impl Slurm {
         }
         let run = self.run.display().to_string();
         let root = self.root.display().to_string();
-        let host = fs::read_to_string("/proc/sys/kernel/hostname").expect("readable");
+        let host = fs::read_to_string("/proc/sys/kernel/hostname").expect("the file is readable");
         let host = host.trim().split('.').next().expect("the first part");
         let text = include_str!("slurm.conf").replace("RUN", &run).replace("ROOT", &root).replace("HOSTNAME", host);
-        fs::write(self.run.join("slurm.conf"), site(text)).expect("writable");
+        fs::write(self.run.join("slurm.conf"), site(text)).expect("the file is writable");
         let key = self.run.join("munge.key");
-        fs::write(&key, rand::random::<[u8; 32]>().repeat(4)).expect("writable");
+        fs::write(&key, rand::random::<[u8; 32]>().repeat(4)).expect("the file is writable");
         fs::set_permissions(key, fs::Permissions::from_mode(0o600)).expect("the test owns the file");
     }
 
@@ -97,7 +97,8 @@ impl Slurm {
     }
 
     fn daemon(&mut self, name: &str, arguments: &[String]) {
-        let log = File::create(self.run.join(format!("{name}-{}.out", self.daemons.len()))).expect("writable");
+        let log =
+            File::create(self.run.join(format!("{name}-{}.out", self.daemons.len()))).expect("the file is writable");
         let child = Command::new(self.root.join("usr/sbin").join(name))
             .args(arguments)
             .envs(self.environment())
@@ -272,7 +273,7 @@ fn allocation_on_slurm_runs_jobs_by_priority_and_turn() {
         let _runners = slurm.runners(&cluster, &[], &[flags, &["--max", "1"]].concat());
         session.wait_status(ids[0], "running");
         ids.extend([submit("small", 1, 10), submit("small", 1, 10), submit("urgent", 1, -20)]);
-        fs::write(cluster.directory().join("go"), "").expect("writable");
+        fs::write(cluster.directory().join("go"), "").unwrap();
         for id in ids {
             session.wait_status(id, "success");
         }

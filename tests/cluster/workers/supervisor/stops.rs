@@ -39,7 +39,7 @@ async fn report_waits_for_entire_process_tree() {
 #[tokio::test]
 async fn daemon_lives_as_long_as_its_job() {
     let worker = StandaloneWorker::new();
-    let place = tempfile::tempdir().expect("a directory");
+    let place = tempfile::tempdir().unwrap();
     let ended = |n| place.path().join(format!("{n}")).display().to_string();
     let line = |n| {
         let daemon = format!("(setsid setsid sh -c 'exec sh -c \"sleep 0.5; echo {n}; touch {}\"' &)", ended(n));
