@@ -365,8 +365,8 @@ fn start_uninitialized_nodes() -> Cluster {
 
 fn reachable(node: &Node) {
     eventually(&format!("node {} can be reached", node.id), SOON, || {
-        let answer = crate::harness::Client::new(vec![]).once(&node.api, &Call::get("/healthz")).ok()?;
-        (answer.status == 200).then_some(())
+        let response = crate::harness::Client::new(vec![]).once(&node.api, &Call::get("/healthz")).ok()?;
+        (response.status == 200).then_some(())
     });
 }
 

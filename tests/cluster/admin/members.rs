@@ -363,8 +363,8 @@ fn lagging_follower_is_not_ready() {
     let job = json!({"body": "x".repeat(1_000_000)});
     (0..24).for_each(|_| drop(leader.post("/v1/jobs", &job).ok()));
     eventually("it is not ready", SOON, || {
-        let answer = cluster.client().once(&late.api, &Call::get("/readyz")).ok()?;
-        (answer.status == 503 && answer.text.contains("catching up")).then_some(())
+        let response = cluster.client().once(&late.api, &Call::get("/readyz")).ok()?;
+        (response.status == 503 && response.text.contains("catching up")).then_some(())
     });
 
     late.clear_fault(Fault::HungDisk);
@@ -406,8 +406,8 @@ fn interrupted_membership_change_completes_automatically() {
     eventually("one list of voters is in force", SOON, || {
         let running = cluster.nodes.iter().filter(|node| node.exited().is_none());
         let settled = running.into_iter().all(|node| {
-            let answer = cluster.client().once(&node.api, &Call::get("/v1/cluster"));
-            answer.is_ok_and(|answer| answer.body["change"].is_null() && !answer.body["leader"].is_null())
+            let response = cluster.client().once(&node.api, &Call::get("/v1/cluster"));
+            response.is_ok_and(|response| response.body["change"].is_null() && !response.body["leader"].is_null())
         });
         settled.then_some(())
     });

@@ -14,7 +14,7 @@ fn policy_set_during_bootstrap_is_combined_with_initial_settings() {
     let change = Call::put("/v1/policy", &json!({"archive_after_ms": 1234, "pool_timeout_ms": 9000}));
     // Polling with pauses would miss the moment between the election and the initial settings.
     let deadline = std::time::Instant::now() + SETTLE;
-    while !client.once(&node.api, &change).is_ok_and(|answer| answer.status == 200) {
+    while !client.once(&node.api, &change).is_ok_and(|response| response.status == 200) {
         assert!(std::time::Instant::now() < deadline, "{}", node.log());
     }
 

@@ -85,25 +85,25 @@ impl Client {
 
     /// Reads one response with its body. Returns `None` if the server closed the connection.
     fn receive(&mut self) -> Option<Vec<u8>> {
-        let mut answer = Vec::new();
-        if self.0.read_until(b'\n', &mut answer).ok()? == 0 {
+        let mut response = Vec::new();
+        if self.0.read_until(b'\n', &mut response).ok()? == 0 {
             return None;
         }
-        let line = String::from_utf8_lossy(&answer).into_owned();
+        let line = String::from_utf8_lossy(&response).into_owned();
         if line.starts_with("RESERVED ") || line.starts_with("FOUND ") || line.starts_with("OK ") {
             let size: usize = line.trim_end().rsplit(' ').next()?.parse().expect("a size ends the line");
             let mut body = vec![0; size + 2];
             self.0.read_exact(&mut body).ok()?;
-            answer.extend(body);
+            response.extend(body);
         }
-        Some(answer)
+        Some(response)
     }
 
     fn request(&mut self, text: &str) -> String {
         self.send(text.as_bytes());
         self.send(b"\r\n");
-        let answer = self.receive().unwrap_or_else(|| panic!("no answer to {text}"));
-        String::from_utf8(answer).expect("the bytes are UTF-8").trim_end_matches("\r\n").to_owned()
+        let response = self.receive().unwrap_or_else(|| panic!("no answer to {text}"));
+        String::from_utf8(response).expect("the bytes are UTF-8").trim_end_matches("\r\n").to_owned()
     }
 
     /// Sends the statistics command `text`, and returns the value of `key`.
@@ -398,8 +398,8 @@ fn produce(socket: &Path, put: &AtomicUsize, enough: usize) -> Vec<u64> {
     let mut client = Client::connect(socket);
     let mut ids = Vec::new();
     while put.fetch_add(1, Ordering::Relaxed) < enough {
-        let answer = client.request("put 0 0 60 1\r\nx");
-        ids.push(answer.strip_prefix("INSERTED ").expect(&answer).parse().expect("an id"));
+        let response = client.request("put 0 0 60 1\r\nx");
+        ids.push(response.strip_prefix("INSERTED ").expect(&response).parse().expect("an id"));
     }
     ids
 }
@@ -409,8 +409,8 @@ fn work(socket: &Path, stop: &AtomicBool) -> Vec<u64> {
     let mut client = Client::connect(socket);
     let mut ids = Vec::new();
     while !stop.load(Ordering::Relaxed) {
-        let answer = client.request("reserve-with-timeout 1");
-        let Some(reserved) = answer.strip_prefix("RESERVED ") else { continue };
+        let response = client.request("reserve-with-timeout 1");
+        let Some(reserved) = response.strip_prefix("RESERVED ") else { continue };
         let id = reserved.split(' ').next().expect("an id");
         ids.push(id.parse().expect("an id"));
         assert_eq!(client.request(&format!("delete {id}")), "DELETED", "{id}");

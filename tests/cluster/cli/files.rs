@@ -95,8 +95,8 @@ fn lay_out(directory: &Path) {
 }
 
 fn ids(session: &Session) -> Vec<Value> {
-    let answer = session.get("/v1/jobs?fields=id&limit=1000").ok();
-    answer["jobs"].as_array().cloned().unwrap_or_default()
+    let response = session.get("/v1/jobs?fields=id&limit=1000").ok();
+    response["jobs"].as_array().cloned().unwrap_or_default()
 }
 
 #[test]

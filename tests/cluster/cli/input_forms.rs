@@ -102,10 +102,10 @@ fn invalid_lease_item_does_not_fail_the_batch() {
     let finish =
         |at: usize| json!({ "job": ids[at], "lease": lease(at), "do": "finish", "outcome": "success", "jobs": [] });
     let invalid_item = json!({ "job": ids[1], "lease": lease(1), "do": "touch", "colour": 1 });
-    let answer = session.call(Call::post("/v1/leases", &json!({ "items": [invalid_item, finish(0)] }))).ok();
+    let response = session.call(Call::post("/v1/leases", &json!({ "items": [invalid_item, finish(0)] }))).ok();
 
-    assert_eq!(answer["results"][0]["error"]["code"], "invalid");
-    assert_eq!(answer["results"][1]["ok"], true);
+    assert_eq!(response["results"][0]["error"]["code"], "invalid");
+    assert_eq!(response["results"][1]["ok"], true);
     assert_eq!(session.job(ids[0])["ops"][0]["result"], json!({ "jobs": [] }));
     assert_eq!(session.status(ids[1]), "running");
 }

@@ -69,7 +69,7 @@ fn wait_for_all_jobs(cluster: &Cluster, node: &Node) {
     let call = Call::get(&format!("/v1/jobs/{JOBS}")).header("raftq-consistency", "local");
     eventually("the node has caught up", CATCH_UP, || {
         assert_eq!(node.exited(), None);
-        cluster.client_of(node).once(&node.api, &call).ok().filter(|answer| answer.status == 200)
+        cluster.client_of(node).once(&node.api, &call).ok().filter(|response| response.status == 200)
     });
 }
 

@@ -72,18 +72,18 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     assert_eq!(log["log"][0]["text"], "7", "{log}");
 
     let mixed = json!({"items": [touch, success(&small, json!(1))], "claim": session.claim_body(json!({}))});
-    let answer = session.post("/v1/leases", &mixed).ok();
-    assert_eq!(answer["results"][0]["ok"], true, "{answer}");
-    assert_eq!(answer["results"][1]["ok"], true, "{answer}");
-    assert_eq!(answer["jobs"], json!([]));
+    let response = session.post("/v1/leases", &mixed).ok();
+    assert_eq!(response["results"][0]["ok"], true, "{response}");
+    assert_eq!(response["results"][1]["ok"], true, "{response}");
+    assert_eq!(response["jobs"], json!([]));
     session.verb(queued, "bury", json!({}));
 
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     let held_back = json!({"items": [large_finish, success(&timed, json!(2)), success(&running, json!(3))]});
-    let answer = eventually("there is room again", SOON, || {
-        Some(session.post("/v1/leases", &held_back)).filter(|answer| answer.status == 200)
+    let response = eventually("there is room again", SOON, || {
+        Some(session.post("/v1/leases", &held_back)).filter(|response| response.status == 200)
     });
-    assert!(answer.body["results"].as_array().unwrap().iter().all(|result| result["ok"] == true));
+    assert!(response.body["results"].as_array().unwrap().iter().all(|result| result["ok"] == true));
     [running, small, large, timed].iter().for_each(|grant| assert_ran_once(&session.wait_status(grant.job, "success")));
 }
 
@@ -142,8 +142,8 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     let record = |step: Value| json!({"items": [workflow.item("record", json!({"steps": [step]}))]});
     let children = record(json!({"name": "fan-out", "type": "children", "jobs": [session.task(1)]}));
     session.post("/v1/leases", &children).assert_error(507, "no_space");
-    let answer = session.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
-    assert_eq!(answer["results"][0]["ok"], true, "{answer}");
+    let response = session.post("/v1/leases", &record(json!({"name": "small", "type": "run", "result": 1}))).ok();
+    assert_eq!(response["results"][0]["ok"], true, "{response}");
 
     fs::write(&go, "").unwrap();
     eventually("the parent's command exits", SOON, || done.exists().then_some(()));

@@ -84,9 +84,9 @@ fn transfer_leadership_waits_for_jobs_unless_now_is_set() {
         let line = if now.is_empty() { "sleep 2" } else { "sleep 300" };
         let id = session.submit(&json!({"shell": line, "queue": "default"}));
         session.wait_status(id, "running");
-        let answer = raftq(&cluster, &[&["--json", "cluster", "transfer"], now].concat()).json();
+        let response = raftq(&cluster, &[&["--json", "cluster", "transfer"], now].concat()).json();
         let interrupted = if now.is_empty() { json!([]) } else { json!([id]) };
-        assert_eq!(answer["interrupted"], interrupted, "{answer}");
+        assert_eq!(response["interrupted"], interrupted, "{response}");
         assert_eq!(session.status(id) == "success", now.is_empty());
     }
 }
@@ -145,8 +145,8 @@ fn restart_of_wiped_node_never_votes_and_needs_new_id() {
     cluster.node(down).kill();
     for node in cluster.nodes.iter().filter(|node| node.id != down) {
         let call = session.client.keyed(Call::post("/v1/jobs", &session.task(1)).header("raftq-timeout-ms", "2000"));
-        let answer = session.client.once(&node.api, &call);
-        assert!(answer.as_ref().map_or(true, |answer| answer.status >= 300), "a wiped node voted: {answer:?}");
+        let response = session.client.once(&node.api, &call);
+        assert!(response.as_ref().map_or(true, |response| response.status >= 300), "a wiped node voted: {response:?}");
     }
     cluster.node(down).start();
     cluster.wait_ready(cluster.node(down));
@@ -216,8 +216,9 @@ fn alone_refuses(survivor: impl Fn(&Cluster) -> u64) {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&session.task(1));
     eventually("all nodes have it", SOON, || {
-        let has =
-            |node: &Node| cluster.client_of(node).once(&node.api, &local(id)).is_ok_and(|answer| answer.status == 200);
+        let has = |node: &Node| {
+            cluster.client_of(node).once(&node.api, &local(id)).is_ok_and(|response| response.status == 200)
+        };
         cluster.nodes.iter().all(has).then_some(())
     });
     let alone = cluster.node(survivor(&cluster));
@@ -231,15 +232,15 @@ fn alone_refuses(survivor: impl Fn(&Cluster) -> u64) {
         // The client waits only as long as the server's default timeout, so a response shows that the header applies.
         let call = client.keyed(call).header("raftq-timeout-ms", "1500").within(Duration::from_secs(10));
         // A follower redirects requests to the crashed leader until it detects the failure.
-        let answer = eventually("an answer of its own", SOON, || {
-            let answer = client.once(&alone.api, &call).expect("a minority answers");
-            (answer.status != 307).then_some(answer)
+        let response = eventually("an answer of its own", SOON, || {
+            let response = client.once(&alone.api, &call).expect("a minority answers");
+            (response.status != 307).then_some(response)
         });
-        assert!(codes.contains(&answer.code()), "{} {}", answer.status, answer.text);
+        assert!(codes.contains(&response.code()), "{} {}", response.status, response.text);
     }
-    let answer = client.once(&alone.api, &local(id)).expect("a local read");
-    assert_eq!(answer.body["id"], id);
-    assert!(answer.index.is_some(), "a local read says at which index it was taken");
+    let response = client.once(&alone.api, &local(id)).expect("a local read");
+    assert_eq!(response.body["id"], id);
+    assert!(response.index.is_some(), "a local read says at which index it was taken");
 }
 
 #[test]

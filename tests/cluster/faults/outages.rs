@@ -29,8 +29,8 @@ fn partitioned_leader_rejects_requests_and_kills_commands_before_rerun() {
     let write = session.client.keyed(Call::post("/v1/jobs", &session.task(1)).header("raftq-timeout-ms", "2000"));
     let read = Call::get(&format!("/v1/jobs/{id}")).header("raftq-timeout-ms", "2000");
     for (call, codes) in [(&write, ["no_leader", "outcome_unknown"]), (&read, ["no_leader", "timeout"])] {
-        let answer = cluster.client_of(old).once(&old.api, &call.clone().within(SOON)).expect("it can be reached");
-        assert!(codes.contains(&answer.code()), "{} {}", answer.status, answer.text);
+        let response = cluster.client_of(old).once(&old.api, &call.clone().within(SOON)).expect("it can be reached");
+        assert!(codes.contains(&response.code()), "{} {}", response.status, response.text);
     }
     let others = cluster.client_without(old.id);
     eventually("the next leader runs the job again", SOON, || (runs() == 2).then_some(()));
@@ -79,8 +79,9 @@ fn leader_with_hung_disk_steps_down_and_rejoins() {
     let others = cluster.client_without(hung.id);
     // The other two nodes form a majority, so the leader keeps serving for a while before another node takes over.
     let write = others.keyed(Call::post("/v1/jobs", &session.task(1)));
-    let answer = eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
-    let later = answer.ok()["results"][0]["id"].as_u64().unwrap();
+    let response =
+        eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|response| response.status == 200));
+    let later = response.ok()["results"][0]["id"].as_u64().unwrap();
     assert_eq!(later, id + 1, "the write was taken twice");
 
     eventually("another node leads", SOON, || (cluster.leader().id != hung.id).then_some(()));
@@ -102,7 +103,7 @@ fn node_with_full_disk_exits_with_error_and_recovers() {
     full.fail(Fault::FullDisk);
     let others = cluster.client_without(full.id);
     let write = others.keyed(Call::post("/v1/jobs", &session.task(1)));
-    eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|answer| answer.status == 200));
+    eventually("writes go on", SOON, || others.attempt(&write).ok().filter(|response| response.status == 200));
 
     assert_eq!(full.wait_exit(SOON).code(), Some(1), "{}", full.log());
     assert!(full.log().contains("no space is left"), "it does not say why");
@@ -124,7 +125,7 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     let second = session.take();
     let refusal = |call: &dyn Fn() -> Value| {
         eventually("the watermark is noticed", SOON, || {
-            Some(call()).filter(|answer| answer["error"]["code"] == "no_space")
+            Some(call()).filter(|response| response["error"]["code"] == "no_space")
         })
     };
 

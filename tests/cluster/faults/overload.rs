@@ -27,8 +27,8 @@ impl Outcomes {
         let job = json!({"queue": "flood", "kind": "flood", "body": "x".repeat(BODY_BYTES)});
         while !self.is_over.load(Ordering::Relaxed) {
             match client.attempt(&Call::post("/v1/jobs", &job).within(SETTLE)) {
-                Ok(answer) if answer.status == 200 => _ = self.accepted.fetch_add(1, Ordering::Relaxed),
-                Ok(answer) if answer.code() == "busy" => _ = self.shed.fetch_add(1, Ordering::Relaxed),
+                Ok(response) if response.status == 200 => _ = self.accepted.fetch_add(1, Ordering::Relaxed),
+                Ok(response) if response.code() == "busy" => _ = self.shed.fetch_add(1, Ordering::Relaxed),
                 _ => {}
             }
             // Retrying immediately would take the CPU from the nodes.

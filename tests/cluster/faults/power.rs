@@ -14,9 +14,9 @@ use crate::harness::{Call, Cluster, Node, Oracle, Process, Session, SurvivingWri
 const SOON: Duration = Duration::from_secs(20);
 
 /// Stops the load when dropped, even if the test panics.
-struct Over<'a>(&'a AtomicBool);
+struct StopOnDrop<'a>(&'a AtomicBool);
 
-impl Drop for Over<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -43,7 +43,7 @@ fn promise_01_acknowledged_writes_survive_a_power_failure() {
             });
         }
 
-        let _over = Over(&is_over);
+        let _stop_load = StopOnDrop(&is_over);
         for (round, failing) in (0..).zip([1, 2, 3, 1, 2, 3]) {
             let enough = oracle.acknowledged().len() + 20;
             eventually("jobs are submitted", SOON, || (oracle.acknowledged().len() > enough).then_some(()));
@@ -66,7 +66,8 @@ fn restart_after_power_failure_during_first_start_succeeds() {
     let mut cluster = Cluster::builder().nodes(1).configure();
     cluster.enable_faults();
     let node = &cluster.nodes[0];
-    let is_ready = || cluster.client().once(&node.api, &Call::get("/readyz")).is_ok_and(|answer| answer.status == 200);
+    let is_ready =
+        || cluster.client().once(&node.api, &Call::get("/readyz")).is_ok_and(|response| response.status == 200);
 
     for (round, synced) in (0..).zip([1, 2, 4, 7, 11, 16]) {
         node.forget_unsynced();

@@ -11,8 +11,8 @@ pub fn wait_explanation(session: &Session, id: u64) -> String {
 
 /// Returns the names of the workers that `raftq runners` has started.
 pub fn started_workers(session: &Session) -> BTreeSet<String> {
-    let answer = session.get("/v1/workers").ok();
-    let workers = answer["workers"].as_array().expect("a list").iter();
+    let response = session.get("/v1/workers").ok();
+    let workers = response["workers"].as_array().expect("a list").iter();
     let names = workers.filter_map(|worker| worker["id"].as_str().filter(|id| id.starts_with("raftq-")));
     names.map(str::to_owned).collect()
 }

@@ -2,7 +2,7 @@
 //!
 //! Calls rotate through the servers, so that a test exercises every node. The client follows redirects and retries with
 //! the same idempotency key until it gets a definite response or times out. [`Client::once`] does not retry and can
-//! return [`Unknown`], which differs from a rejection.
+//! return [`UnknownOutcome`], which differs from a rejection.
 
 use std::{
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -44,7 +44,7 @@ pub struct Call {
 }
 
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct HttpResponse {
     pub status: u16,
     /// `null` if the body is not JSON.
     pub body: Value,
@@ -58,7 +58,7 @@ pub struct Answer {
 
 /// No response arrived, so the request may or may not have been applied.
 #[derive(Debug)]
-pub struct Unknown(pub String);
+pub struct UnknownOutcome(pub String);
 
 impl Call {
     pub fn new(method: Method, path: &str) -> Self {
@@ -128,35 +128,35 @@ impl Client {
         }
     }
 
-    pub fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> HttpResponse {
         self.call(Call::get(path))
     }
 
-    pub fn post(&self, path: &str, body: &Value) -> Answer {
+    pub fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.call(Call::post(path, body))
     }
 
-    pub fn put(&self, path: &str, body: &Value) -> Answer {
+    pub fn put(&self, path: &str, body: &Value) -> HttpResponse {
         self.call(Call::put(path, body))
     }
 
-    pub fn delete(&self, path: &str) -> Answer {
+    pub fn delete(&self, path: &str) -> HttpResponse {
         self.call(Call::new(Method::DELETE, path))
     }
 
     /// Retries the call on successive servers, with the same idempotency key, until the response is definite.
     #[track_caller]
-    pub fn call(&self, call: Call) -> Answer {
+    pub fn call(&self, call: Call) -> HttpResponse {
         let call = self.keyed(call);
         let mut last = String::from("never sent");
         within(RETRY_DEADLINE, || {
             // Try the next node without a delay, because a node can be down for most of a test.
-            let next = |_| self.attempt(&call).map_err(|Unknown(error)| last = error).ok();
-            let answer = (0..self.servers.len()).find_map(next)?;
-            if answer.is_definite() {
-                return Some(answer);
+            let next = |_| self.attempt(&call).map_err(|UnknownOutcome(error)| last = error).ok();
+            let response = (0..self.servers.len()).find_map(next)?;
+            if response.is_definite() {
+                return Some(response);
             }
-            last = format!("{} {}", answer.status, answer.text);
+            last = format!("{} {}", response.status, response.text);
             None
         })
         .unwrap_or_else(|| {
@@ -174,34 +174,34 @@ impl Client {
     }
 
     /// Sends one attempt to the next server and follows redirects.
-    pub fn attempt(&self, call: &Call) -> Result<Answer, Unknown> {
+    pub fn attempt(&self, call: &Call) -> Result<HttpResponse, UnknownOutcome> {
         let server = &self.servers[self.turn.fetch_add(1, Ordering::Relaxed) % self.servers.len()];
-        let mut answer = self.once(server, call)?;
+        let mut response = self.once(server, call)?;
         for _ in 0..3 {
-            let Some(location) = answer.location.take().filter(|_| answer.status == 307) else { break };
-            answer = self.once(server, &Call { path: location, ..call.clone() })?;
+            let Some(location) = response.location.take().filter(|_| response.status == 307) else { break };
+            response = self.once(server, &Call { path: location, ..call.clone() })?;
         }
-        Ok(answer)
+        Ok(response)
     }
 
     /// Sends one attempt to `server` without following redirects.
-    pub fn once(&self, server: &str, call: &Call) -> Result<Answer, Unknown> {
+    pub fn once(&self, server: &str, call: &Call) -> Result<HttpResponse, UnknownOutcome> {
         let mut call = call.clone();
         if !call.has("raftq-timeout-ms") {
             call = call.header("raftq-timeout-ms", DEADLINE.as_millis().to_string());
         }
         let request = self.agent.configure_request(call.request(server)).timeout_global(Some(call.attempt));
-        let response = self.agent.run(request.build()).map_err(|error| Unknown(error.to_string()))?;
-        Answer::read(server, response)
+        let response = self.agent.run(request.build()).map_err(|error| UnknownOutcome(error.to_string()))?;
+        HttpResponse::read(server, response)
     }
 }
 
-impl Answer {
-    fn read(server: &str, mut response: Response<ureq::Body>) -> Result<Self, Unknown> {
+impl HttpResponse {
+    fn read(server: &str, mut response: Response<ureq::Body>) -> Result<Self, UnknownOutcome> {
         let header = |name: &str| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
         let index = header("raftq-index");
         let location = header("location");
-        let text = response.body_mut().read_to_string().map_err(|error| Unknown(error.to_string()))?;
+        let text = response.body_mut().read_to_string().map_err(|error| UnknownOutcome(error.to_string()))?;
         Ok(Self {
             status: response.status().as_u16(),
             body: serde_json::from_str(&text).unwrap_or(Value::Null),

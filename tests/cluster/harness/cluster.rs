@@ -324,11 +324,11 @@ impl Drop for Cluster {
 
 fn is_ready(node: &Node) -> bool {
     let call = Call::get("/readyz").within(Duration::from_secs(2));
-    Client::new(vec![]).once(&node.api, &call).is_ok_and(|answer| answer.status == 200)
+    Client::new(vec![]).once(&node.api, &call).is_ok_and(|response| response.status == 200)
 }
 
 fn status(node: &Node) -> Option<Value> {
     let call = Call::get("/v1/cluster").header("raftq-consistency", "local").within(Duration::from_secs(2));
-    let answer = Client::new(vec![]).once(&node.api, &call).ok()?;
-    (answer.status == 200).then_some(answer.body)
+    let response = Client::new(vec![]).once(&node.api, &call).ok()?;
+    (response.status == 200).then_some(response.body)
 }

@@ -57,7 +57,7 @@ pub mod views;
 pub mod workflows;
 
 pub use cli::{BINARY, Cli, CliOutput, bash, bash_ok, raftq, raftq_ok};
-pub use client::{Answer, Call, Client};
+pub use client::{Call, Client, HttpResponse};
 pub use cluster::{Cluster, SETTLE};
 pub use faults::{Fault, compile_library};
 pub use load::Load;

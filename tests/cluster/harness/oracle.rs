@@ -38,11 +38,11 @@ impl Oracle {
         let spec = json!({"queue": self.queue, "name": name, "ops": [{"kind": "task"}]});
         let call = client.keyed(Call::post("/v1/jobs", &spec));
         let outcome = match client.attempt(&call) {
-            Ok(answer) if answer.status == 200 => match answer.body["results"][0]["id"].as_u64() {
+            Ok(response) if response.status == 200 => match response.body["results"][0]["id"].as_u64() {
                 Some(id) => Outcome::Acknowledged(id),
                 None => Outcome::Refused,
             },
-            Ok(answer) if answer.code() == "outcome_unknown" => Outcome::Unknown,
+            Ok(response) if response.code() == "outcome_unknown" => Outcome::Unknown,
             Ok(_) => Outcome::Refused,
             Err(_) => Outcome::Unknown,
         };

@@ -20,7 +20,7 @@ use std::{
 use serde_json::{Value, json};
 
 use super::{
-    client::{Answer, Call, Client},
+    client::{Call, Client, HttpResponse},
     cluster::Cluster,
     wait::eventually,
 };
@@ -110,7 +110,7 @@ impl<'a> Session<'a> {
     }
 
     #[track_caller]
-    pub fn call(&self, call: Call) -> Answer {
+    pub fn call(&self, call: Call) -> HttpResponse {
         let count = self.calls.get();
         self.calls.set(count + 1);
         if let Some((_, failover)) = self.failover.filter(|(middle, _)| *middle == count) {
@@ -120,17 +120,17 @@ impl<'a> Session<'a> {
     }
 
     #[track_caller]
-    pub fn get(&self, path: &str) -> Answer {
+    pub fn get(&self, path: &str) -> HttpResponse {
         self.call(Call::get(path))
     }
 
     #[track_caller]
-    pub fn post(&self, path: &str, body: &Value) -> Answer {
+    pub fn post(&self, path: &str, body: &Value) -> HttpResponse {
         self.call(Call::post(path, body))
     }
 
     #[track_caller]
-    pub fn put(&self, path: &str, body: &Value) -> Answer {
+    pub fn put(&self, path: &str, body: &Value) -> HttpResponse {
         self.call(Call::put(path, body))
     }
 
@@ -147,8 +147,8 @@ impl<'a> Session<'a> {
     /// Submits specs and returns the result of each spec.
     #[track_caller]
     pub fn submit_all(&self, specs: &[Value]) -> Vec<Value> {
-        let answer = self.post("/v1/jobs", &json!({"jobs": specs})).ok();
-        answer["results"].as_array().expect("results in order").clone()
+        let response = self.post("/v1/jobs", &json!({"jobs": specs})).ok();
+        response["results"].as_array().expect("results in order").clone()
     }
 
     /// Submits a spec, asserts that the spec is accepted, and returns the job ID.
@@ -187,7 +187,7 @@ impl<'a> Session<'a> {
     }
 
     #[track_caller]
-    pub fn try_verb(&self, id: u64, verb: &str, body: Value) -> Answer {
+    pub fn try_verb(&self, id: u64, verb: &str, body: Value) -> HttpResponse {
         self.post(&format!("/v1/jobs/{id}/{verb}"), &body)
     }
 

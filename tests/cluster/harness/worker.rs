@@ -50,8 +50,8 @@ impl Session<'_> {
     pub fn claim_with(&self, more: Value) -> Vec<Grant> {
         let body = self.claim_body(more);
         let wait = Duration::from_millis(body["wait_ms"].as_u64().unwrap_or(0));
-        let answer = self.call(Call::post("/v1/claim", &body).within(ATTEMPT + wait)).ok();
-        answer["jobs"].as_array().expect("a claim returns a list").iter().map(Grant::read).collect()
+        let response = self.call(Call::post("/v1/claim", &body).within(ATTEMPT + wait)).ok();
+        response["jobs"].as_array().expect("a claim returns a list").iter().map(Grant::read).collect()
     }
 
     /// Claims one job, if available.
@@ -69,8 +69,8 @@ impl Session<'_> {
     /// Sends one lease call and returns its result.
     #[track_caller]
     pub fn lease(&self, item: Value) -> Value {
-        let answer = self.post("/v1/leases", &json!({"items": [item]})).ok();
-        answer["results"][0].clone()
+        let response = self.post("/v1/leases", &json!({"items": [item]})).ok();
+        response["results"][0].clone()
     }
 
     /// Sends a lease call and asserts that the call succeeds.

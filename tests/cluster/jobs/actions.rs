@@ -186,14 +186,17 @@ fn archive_by_age_selects_only_older_jobs() {
     let running = session.submit(&session.task(1));
     session.take();
 
-    let answer = session.post("/v1/archive", &json!({"age_s": 1, "limit": 1000})).ok();
-    assert!(answer["archived"].as_u64() >= Some(1), "{answer}");
-    assert_eq!(answer["left"], 0, "{answer}");
+    let response = session.post("/v1/archive", &json!({"age_s": 1, "limit": 1000})).ok();
+    assert!(response["archived"].as_u64() >= Some(1), "{response}");
+    assert_eq!(response["left"], 0, "{response}");
     assert_eq!(session.job(old)["archived"], true);
-    assert!(session.job(young)["archived"] == false || age_ms(&session, young) >= 1000, "archived too early: {answer}");
+    assert!(
+        session.job(young)["archived"] == false || age_ms(&session, young) >= 1000,
+        "archived too early: {response}"
+    );
 
-    let answer = session.post("/v1/archive", &json!({"age_s": "all"})).ok();
-    assert_eq!(answer["left"], 0, "{answer}");
+    let response = session.post("/v1/archive", &json!({"age_s": "all"})).ok();
+    assert_eq!(response["left"], 0, "{response}");
     assert_eq!(session.job(young)["archived"], true);
     assert_eq!(session.job(running)["archived"], false);
 }

@@ -149,8 +149,8 @@ fn failover_with_active_leases_preserves_them() {
 
     cluster.kill_leader();
     let touches: Vec<Value> = grants.iter().map(|grants| grants.item("touch", json!({}))).collect();
-    let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
-    let refused: Vec<&Value> = answer["results"].as_array().unwrap().iter().filter(|r| r["ok"] != true).collect();
+    let response = session.post("/v1/leases", &json!({"items": touches})).ok();
+    let refused: Vec<&Value> = response["results"].as_array().unwrap().iter().filter(|r| r["ok"] != true).collect();
     assert!(refused.is_empty(), "{} of {LEASES} leases ended early, such as {}", refused.len(), refused[0]);
     assert_eq!(session.wait_status(dead.job, "queued")["lost"], 1, "a dead worker is noticed");
 }
@@ -178,9 +178,9 @@ fn leader_clock_jump_expires_no_lease() {
     let lost = session.wait_status(dead.job, "queued")["lost"].clone();
     assert_eq!(lost, 1, "a dead worker is noticed");
     let touches: Vec<Value> = grants.iter().map(|grants| grants.item("touch", json!({}))).collect();
-    let answer = session.post("/v1/leases", &json!({"items": touches})).ok();
-    let results = answer["results"].as_array().unwrap();
-    assert!(results.iter().all(|result| result["ok"] == true), "a lease ended early: {answer}");
+    let response = session.post("/v1/leases", &json!({"items": touches})).ok();
+    let results = response["results"].as_array().unwrap();
+    assert!(results.iter().all(|result| result["ok"] == true), "a lease ended early: {response}");
 }
 
 #[test]

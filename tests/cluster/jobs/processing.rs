@@ -291,8 +291,8 @@ fn results(job: &Value) -> Vec<Value> {
 /// Returns the serial numbers of the log lines after `after`, once two consecutive reads agree.
 fn log_serials(session: &Session, id: u64, after: u64) -> Vec<u64> {
     let path = format!("/v1/jobs/{id}/log?after={after}");
-    let read = |answer: Value| -> Vec<u64> {
-        let lines = answer["log"].as_array().unwrap_or_else(|| panic!("no log in {answer}")).clone();
+    let read = |response: Value| -> Vec<u64> {
+        let lines = response["log"].as_array().unwrap_or_else(|| panic!("no log in {response}")).clone();
         lines.iter().map(|line| line["serial"].as_u64().expect("a line has a serial")).collect()
     };
     let first = read(session.get(&path).ok());

@@ -145,8 +145,8 @@ fn wait_returns_when_job_changes() {
 
     session.succeed(&session.take(), json!(null));
     let version = session.job(id)["version"].clone();
-    let answer = session.get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000")).ok();
-    assert_eq!(answer["job"]["status"], "success", "a final job answers at once");
+    let response = session.get(&format!("/v1/jobs/{id}/wait?since={version}&timeout_ms=10000")).ok();
+    assert_eq!(response["job"]["status"], "success", "a final job answers at once");
     session.get("/v1/jobs/987654321/wait?timeout_ms=100").assert_error(404, "not_found");
 }
 

@@ -10,8 +10,8 @@ use crate::harness::{Call, Cluster, Process, Session, eventually};
 const SOON: Duration = Duration::from_secs(20);
 
 fn known(session: &Session) -> Vec<String> {
-    let answer = session.get("/v1/workers").ok();
-    let workers = answer["workers"].as_array().expect("a list");
+    let response = session.get("/v1/workers").ok();
+    let workers = response["workers"].as_array().expect("a list");
     workers.iter().map(|worker| worker["id"].as_str().expect("a name").to_owned()).collect()
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Call, Cluster, Grant, Session, bash_ok, tokens::create_admin_token};
+use crate::harness::{Call, Cluster, Grant, HttpResponse, Session, bash_ok, tokens::create_admin_token};
 
 const STATES: [&str; 8] = ["waiting", "scheduled", "retrying", "running", "succeeded", "failed", "on_hold", "canceled"];
 const QUEUES: [&str; 2] = ["mail", "reports"];
@@ -44,7 +44,7 @@ struct User<'a> {
 }
 
 impl User<'_> {
-    fn call(&self, call: Call) -> Answer {
+    fn call(&self, call: Call) -> HttpResponse {
         match &self.token {
             Some(token) => self.session.call(call.header("authorization", format!("Bearer {token}"))),
             None => self.session.call(call),

@@ -110,8 +110,8 @@ fn submit_concurrently_with_unique_keys_creates_each_job_once() {
     let specs: Vec<Value> =
         (0..500).map(|n| json!({"queue": "q", "unique": format!("key-{n}"), "ops": [{"kind": "task"}]})).collect();
     let submit = |client: Client| {
-        let answer = client.post("/v1/jobs", &json!({"jobs": specs})).ok();
-        answer["results"].as_array().unwrap().iter().filter(|result| result["existed"] == true).count()
+        let response = client.post("/v1/jobs", &json!({"jobs": specs})).ok();
+        response["results"].as_array().unwrap().iter().filter(|result| result["existed"] == true).count()
     };
 
     let existed: Vec<usize> = thread::scope(|scope| {
@@ -169,16 +169,16 @@ fn submit_with_waiting_claim_wakes_it() {
 
             let id = session.submit(&session.task(1));
             eventually("the submission wakes the claim", SETTLE, || waiting.is_finished().then_some(()));
-            let answer = waiting.join().expect("the claim was answered");
-            assert_eq!(answer["jobs"][0]["job"]["id"], id);
+            let response = waiting.join().expect("the claim was answered");
+            assert_eq!(response["jobs"][0]["job"]["id"], id);
             assert!(session.claim().is_none(), "somebody else could claim it too");
         });
     }
 }
 
 fn submit_one_of(client: &Client, spec: &Value) -> u64 {
-    let answer = client.post("/v1/jobs", spec).ok();
-    answer["results"][0]["id"].as_u64().unwrap_or_else(|| panic!("refused: {answer}"))
+    let response = client.post("/v1/jobs", spec).ok();
+    response["results"][0]["id"].as_u64().unwrap_or_else(|| panic!("refused: {response}"))
 }
 
 /// Checks the error code for one spec in a batch, and that the error mentions `field`.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Answer, Call, Cluster, Grant, SETTLE, Session, bash, eventually, scenario,
+    Call, Cluster, Grant, HttpResponse, SETTLE, Session, bash, eventually, scenario,
     tokens::create_admin_token,
     workflows::{claim_workflow, suspend_workflow},
 };
@@ -109,7 +109,7 @@ impl<'a> User<'a> {
         Self { cluster, secret: created.stdout.trim().to_owned() }
     }
 
-    fn call(&self, call: Call) -> Answer {
+    fn call(&self, call: Call) -> HttpResponse {
         self.cluster.client().call(call.header("authorization", format!("Bearer {}", self.secret)))
     }
 

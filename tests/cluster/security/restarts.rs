@@ -10,7 +10,8 @@ use std::{
 use serde_json::json;
 
 use crate::harness::{
-    Answer, Call, Cluster, Node, SETTLE, Session, SurvivingWrites, eventually, raftq_ok, tokens::create_admin_token,
+    Call, Cluster, HttpResponse, Node, SETTLE, Session, SurvivingWrites, eventually, raftq_ok,
+    tokens::create_admin_token,
 };
 
 struct Token {
@@ -46,7 +47,7 @@ fn local(path: &str) -> Call {
     Call::get(path).header("raftq-consistency", "local")
 }
 
-fn first_response(cluster: &Cluster, node: &Node, call: &Call) -> Answer {
+fn first_response(cluster: &Cluster, node: &Node, call: &Call) -> HttpResponse {
     let client = cluster.client_of(node);
     eventually("the node responds", SETTLE, || client.once(&node.api, call).ok())
 }
@@ -131,7 +132,7 @@ fn read_from_lagging_follower_is_authorized_against_the_current_state() {
         for (call, expected) in reads {
             let client = cluster.client_of(follower);
             scope.spawn(move || {
-                let definite = || client.once(&follower.api, &call).ok().filter(Answer::is_definite);
+                let definite = || client.once(&follower.api, &call).ok().filter(HttpResponse::is_definite);
                 assert_eq!(eventually("the read completes", SETTLE, definite).status, expected);
             });
         }

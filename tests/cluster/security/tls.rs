@@ -243,7 +243,8 @@ fn running_cluster_becomes_secure_without_a_failed_request() {
 fn wait_until_plain_requests_get(status: u16, cluster: &Cluster) {
     let client = cluster.client();
     eventually(&format!("plain requests get {status}"), SETTLE, || {
-        let is_so = |api: &String| client.once(api, &Call::get("/healthz")).is_ok_and(|answer| answer.status == status);
+        let is_so =
+            |api: &String| client.once(api, &Call::get("/healthz")).is_ok_and(|response| response.status == status);
         cluster.servers().iter().all(is_so).then_some(())
     });
 }

@@ -231,8 +231,8 @@ fn leave_a_minority(cluster: &Cluster) {
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(|node| node.kill());
     let call = Call::get("/v1/queues").header("raftq-timeout-ms", "200");
     eventually("nobody leads", Duration::from_secs(20), || {
-        let answer = cluster.client_of(cluster.node(alone)).attempt(&call).ok()?;
-        (answer.code() == "no_leader").then_some(())
+        let response = cluster.client_of(cluster.node(alone)).attempt(&call).ok()?;
+        (response.code() == "no_leader").then_some(())
     });
 }
 

@@ -56,8 +56,8 @@ fn status_with_machines_down_points_to_procedure() {
 fn ended_at(site: &Site, machine: u64) -> BTreeSet<u64> {
     let call = Call::get("/v1/jobs?status=success&name=traffic&fields=id&limit=1000");
     let node = site.node(machine);
-    let answer = site.cluster.client_of(node).once(&node.api, &call.header("raftq-consistency", "local"));
-    let page = answer.expect("it answers").ok();
+    let response = site.cluster.client_of(node).once(&node.api, &call.header("raftq-consistency", "local"));
+    let page = response.expect("it answers").ok();
     page["jobs"].as_array().expect("a page").iter().filter_map(|job| job["id"].as_u64()).collect()
 }
 
@@ -205,7 +205,7 @@ fn start_moved_node_while_old_copy_runs_fails_with_hint() {
     let copy = Process::start(&site.cluster, "old", &["node", "--config", config, "--data-dir", data]);
     let old = site.node(3).api.clone();
     eventually("the old machine serves", SETTLE, || {
-        site.cluster.client().once(&old, &Call::get("/readyz")).ok().filter(|answer| answer.status == 200).map(drop)
+        site.cluster.client().once(&old, &Call::get("/readyz")).ok().filter(|response| response.status == 200).map(drop)
     });
 
     site.cluster.relocate(3);

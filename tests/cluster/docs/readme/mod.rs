@@ -172,14 +172,14 @@ fn http_examples_run_as_written() {
 }
 
 /// Checks that the response contains no error for the request or for any of its items.
-fn check_answer(command: &str, answer: &str) {
+fn check_answer(command: &str, response: &str) {
     if command.contains("/v1/events") {
-        return assert!(answer.contains("event: posted"), "{answer}");
+        return assert!(response.contains("event: posted"), "{response}");
     }
-    let json: Value = serde_json::from_str(answer).unwrap_or_else(|error| panic!("{command}: {error}: {answer}"));
-    assert!(json["error"].is_null(), "{command}: {answer}");
+    let json: Value = serde_json::from_str(response).unwrap_or_else(|error| panic!("{command}: {error}: {response}"));
+    assert!(json["error"].is_null(), "{command}: {response}");
     let results = json["results"].as_array().into_iter().flatten();
-    assert!(results.into_iter().all(|result| result["ok"] == true), "{command}: {answer}");
+    assert!(results.into_iter().all(|result| result["ok"] == true), "{command}: {response}");
     let gives_jobs = command.contains("filter=");
-    assert!(!gives_jobs || json["jobs"][0].is_object(), "{command} found no job: {answer}");
+    assert!(!gives_jobs || json["jobs"][0].is_object(), "{command} found no job: {response}");
 }

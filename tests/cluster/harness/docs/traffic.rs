@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Answer, Call, Client, Cluster, Load, SETTLE, eventually};
+use crate::harness::{Call, Client, Cluster, HttpResponse, Load, SETTLE, eventually};
 
 /// No worker serves this queue, so its jobs must still be queued at the end.
 const UNCLAIMED_QUEUE: &str = "kept";
@@ -56,8 +56,8 @@ impl Traffic {
             let queue = queues.next().expect("it has no end");
             let script = format!("sleep 0.1; echo $RAFTQ_JOB_ID $RAFTQ_LEASE >> '{}'", file.display());
             let spec = json!({"name": "traffic", "queue": queue, "argv": ["sh", "-c", script]});
-            let answer = retry_until_definite(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
-            known.lock().expect("no holder of this lock panics").note(queue, &answer);
+            let response = retry_until_definite(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
+            known.lock().expect("no holder of this lock panics").note(queue, &response);
         });
         let traffic = Self { load, answers, runs };
         traffic.wait_for_acknowledged(MIN_ACKNOWLEDGED);
@@ -107,18 +107,18 @@ impl Traffic {
 }
 
 impl Answers {
-    fn note(&mut self, queue: &'static str, answer: &Value) {
-        if let Some(id) = answer["results"][0]["id"].as_u64() {
+    fn note(&mut self, queue: &'static str, response: &Value) {
+        if let Some(id) = response["results"][0]["id"].as_u64() {
             self.acknowledged.insert(id, queue);
         } else {
-            self.refused.insert(answer["error"]["code"].as_str().expect("a code").to_owned());
+            self.refused.insert(response["error"]["code"].as_str().expect("a code").to_owned());
         }
     }
 }
 
 /// Retries the request with the same idempotency key until its outcome is known, even through a long outage.
 fn retry_until_definite(client: &Client, call: &Call) -> Value {
-    let attempt = || client.attempt(call).ok().filter(Answer::is_definite);
+    let attempt = || client.attempt(call).ok().filter(HttpResponse::is_definite);
     eventually("a definite answer", SETTLE * 5, attempt).body
 }
 

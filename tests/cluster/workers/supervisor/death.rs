@@ -101,7 +101,8 @@ impl Drop for NodeProcess {
     }
 }
 
-/// Returns a shell command that starts all [`escaping_commands`] and then waits, and the number of processes with the token.
+/// Returns a shell command that starts all [`escaping_commands`] and then waits, and the number of processes
+/// with the token.
 fn all_escapes(token: &str) -> (String, usize) {
     let escapes = escaping_commands(token);
     let line: String = escapes.iter().map(|(_, line, _)| format!("{line}\n")).collect();

@@ -147,10 +147,11 @@ pub enum Selection {
 }
 
 pub fn step() -> BoxedStrategy<Step> {
-    let boundary = (request_with_numbers(), any::<usize>(), any::<usize>());
+    let boundary = (request_with_numbers(), any::<usize>(), any::<usize>())
+        .prop_map(|(step, field_index, value_index)| Step::Boundary { step: Box::new(step), field_index, value_index });
     prop_oneof![
         30 => regular_step(),
-        1 => boundary.prop_map(|(step, field_index, value_index)| Step::Boundary { step: Box::new(step), field_index, value_index }),
+        1 => boundary,
     ]
     .boxed()
 }
@@ -237,7 +238,8 @@ fn request_with_size_limit() -> impl Strategy<Value = Step> {
 /// Generates a command that returns one result per job.
 fn job_command() -> BoxedStrategy<Step> {
     prop_oneof![
-        5 => (picks(), any_cancel_mode(), any::<bool>()).prop_map(|(picks, how, has_text)| Step::Cancel { picks, how, has_text }),
+        5 => (picks(), any_cancel_mode(), any::<bool>())
+            .prop_map(|(picks, how, has_text)| Step::Cancel { picks, how, has_text }),
         5 => picks().prop_map(Step::Kick),
         2 => (picks(), any::<bool>()).prop_map(|(picks, has_text)| Step::Bury { picks, has_text }),
         3 => (picks(), priority()).prop_map(|(picks, priority)| Step::Priority { picks, priority }),
@@ -265,7 +267,8 @@ fn conditional_edit(is_current: bool, then: Step) -> Step {
 
 fn setting() -> BoxedStrategy<Step> {
     prop_oneof![
-        2 => (prop::bool::weighted(0.25), any::<bool>()).prop_map(|(drained, has_reason)| Step::Drain { drained, has_reason }),
+        2 => (prop::bool::weighted(0.25), any::<bool>())
+            .prop_map(|(drained, has_reason)| Step::Drain { drained, has_reason }),
         2 => (option::of(queue()), prop::bool::weighted(0.25)).prop_map(|(queue, paused)| Step::Pause { queue, paused }),
         1 => (option::of(queue()), delay_ms()).prop_map(|(queue, for_ms)| Step::PauseFor { queue, for_ms }),
         2 => pool().prop_map(Step::Pool),

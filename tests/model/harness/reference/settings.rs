@@ -84,7 +84,7 @@ impl Model {
     }
 
     pub(super) fn set_settings(&mut self, change: &PolicyChange) -> CommandResponse {
-        if let Some(field) = wrong_field(change) {
+        if let Some(field) = invalid_field(change) {
             return CommandResponse::Refused(invalid(field));
         }
         self.effects.settings = true;
@@ -98,7 +98,7 @@ impl Model {
     }
 }
 
-fn wrong_field(change: &PolicyChange) -> Option<&'static str> {
+fn invalid_field(change: &PolicyChange) -> Option<&'static str> {
     if change.live_jobs_max.is_some_and(|max| max > LIVE_JOBS_MAX_MAX) {
         return Some("live_jobs_max");
     }
