@@ -57,11 +57,13 @@ impl Branch {
         let mut replica = replica.clone();
         let level = replica.state.level();
         let clocks = replica.clocks;
+
         let mut commands: Vec<Command> = (0..TOKENS).map(|number| create(number, clocks.wall, random)).collect();
         commands.push(Command::Token(TokenChange::Revoke { id: id(0) }));
         let modes = [AuthMode::Require, AuthMode::Observe, AuthMode::RequireApart, AuthMode::RequireSameUser];
         let known = if level.rules().command_isolation { &modes[..] } else { &modes[..2] };
         commands.push(Command::AuthMode(*known.choose(random).expect("there are modes")));
+
         let requests = commands.into_iter().map(by_root).collect();
         let entry = QueueEntry { clocks, leader_term: replica.leader_term, requests };
         replica.apply(&entry);

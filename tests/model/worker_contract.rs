@@ -109,11 +109,13 @@ impl Run<'_> {
     fn check_idle_claim(&mut self, request: &CommandRequest) {
         let state = &self.replica.state;
         let is_idle = state.is_idle_claim(&self.replica.rows, request, self.replica.clocks.wall);
+
         let mut copy = self.replica.clone();
         copy.clocks.cluster = state.position().clocks.cluster;
         copy.leader_term = state.position().leader_term;
         let is_empty = copy.send(request.clone()) == CommandResponse::Claimed(Vec::new());
         let has_same_jobs = copy.live_jobs().eq(self.replica.live_jobs());
+
         if is_idle {
             let rows = |replica: &Replica| replica.rows.rows.keys().filter(|key| **key != RowKey::Counters).count();
             assert!(is_empty, "{request:?} is not idle");

@@ -160,9 +160,11 @@ fn table(page: &str, heading: &str) -> Vec<Vec<String>> {
     let is_heading = |line: &&str| line.starts_with('#') && line.trim_start_matches('#').trim() == heading;
     let lines: Vec<&str> = text.lines().skip_while(|line| !is_heading(line)).collect();
     let end = lines.iter().skip(1).position(|line| line.starts_with('#')).map_or(lines.len(), |at| at + 1);
+
     let is_rule = |at: usize| lines.get(at).is_some_and(|line| line.starts_with("|---"));
     let rows = (0..end).filter(|at| lines[*at].starts_with('|') && !is_rule(*at) && !is_rule(at + 1));
     let rows: Vec<Vec<String>> = rows.map(|at| lines[at].trim_matches('|').split('|').map(cell).collect()).collect();
+
     assert!(!rows.is_empty(), "{page} has no table below `{heading}`");
     rows
 }

@@ -201,15 +201,18 @@ fn crash_during_restore_leaves_node_uninitialized_or_restored() {
 fn killed_when(file: &Path, far_enough: impl Fn(&Node) -> bool) {
     let cluster = start_uninitialized_nodes();
     let node = cluster.node(1);
+
     let _restore = Process::start(&cluster, "restore", &["cluster", "restore", text(file), "--resume"]);
     eventually("the restore has come so far", SOON, || far_enough(node).then_some(()));
     node.kill();
+
     node.start_with(&[]);
     reachable(node);
     if cluster.status(node)["role"] == "pristine" {
         raftq_ok(&cluster, &["cluster", "restore", text(file), "--resume"]);
     }
     cluster.settle();
+
     let session = Session::new(&cluster, "q");
     assert_eq!(session.get("/v1/stats").ok()["live_jobs"], 4000);
     assert!(session.submit(&session.task(1)) > 1_000_000_000);

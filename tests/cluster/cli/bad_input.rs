@@ -388,11 +388,13 @@ fn change_state_format(path: &Path, change: &dyn Fn(u8) -> u8) -> u8 {
     const KEY: &[u8] = b"identity";
     /// The offset of the version, which follows the record's encoding byte. A small version occupies one byte.
     const AT: usize = 1;
+
     let mut options = rocksdb::Options::default();
     options.set_compression_type(rocksdb::DBCompressionType::None);
     let families = rocksdb::DB::list_cf(&options, path).expect("the store is there");
     let families = families.into_iter().map(|name| (name, options.clone()));
     let store = rocksdb::DB::open_cf_with_opts(&options, path, families).expect("no process has it open");
+
     let meta = store.cf_handle("meta").expect("every store has this family");
     let mut record = store.get_cf(meta, KEY).expect("the store is readable").expect("every store has this record");
     let original = record[AT];

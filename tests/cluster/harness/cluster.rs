@@ -126,6 +126,7 @@ impl Builder {
             )
             .expect("a string can be written to");
         }
+
         let size = self.pool_size;
         let queues = &self.pool_queues;
         write!(text, "[pool]\nsize = {size}\nqueues = {queues:?}\n\n[raft]\nprofile = \"test\"\n")

@@ -66,9 +66,11 @@ impl Cluster {
     pub fn corrupt_follower(&self, corrupt: impl FnOnce(&Path)) -> &Node {
         let session = Session::new(self, "q");
         let id = session.submit(&session.task(1));
+
         let node = self.followers()[0];
         node.kill();
         corrupt(&node.data_dir());
+
         node.start();
         assert!(!node.wait_exit(SETTLE).success(), "it started with a corrupt store");
         assert_eq!(session.status(id), "queued", "the other nodes remain available");

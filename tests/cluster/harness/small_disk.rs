@@ -41,6 +41,7 @@ impl SmallDisk {
     pub fn attach(node: &Node, program: &Path) -> Self {
         let mount_point = node.data_dir();
         fs::create_dir_all(&mount_point).expect("a directory can be created");
+
         let mut holder = Command::new("unshare")
             .args(NAMESPACES)
             .args(["sh", "-c", r#"mount -t tmpfs -o size=1g tmpfs "$0" && echo mounted && exec cat"#])
@@ -51,6 +52,7 @@ impl SmallDisk {
             .expect("unshare can be started");
         let line = BufReader::new(holder.stdout.as_mut().expect("the stream is piped")).lines().next();
         assert!(line.is_some(), "cannot mount a tmpfs");
+
         let disk = Self { holder, mount_point };
         disk.run(node, program);
         disk

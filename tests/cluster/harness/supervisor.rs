@@ -40,6 +40,7 @@ impl StandaloneWorker {
         let directory = tempfile::tempdir().unwrap();
         let mut options = supervisor_options(directory.path().join("scratch"));
         change(&mut options);
+
         let supervisor = SupervisorHandle::start(options).unwrap();
         let supervisor_pid = supervisor.pid();
         let runner = Runner::new(supervisor);

@@ -14,10 +14,12 @@ pub fn start_tls_cluster() -> Cluster {
     let cluster = Cluster::builder().configure();
     let mut operator = Operator::new(&cluster);
     steps(NEW_CLUSTER)[..2].iter().for_each(|step| operator.follow(step));
+
     for node in &cluster.nodes {
         configure(node, &format!("[tls]\ndir = \"{}\"\n", operator.etc(node).join("tls").display()));
     }
     cluster.start_all();
+
     let ca = ca_file(&cluster);
     let ca = [("RAFTQ_CA", ca.to_str().expect("the path is UTF-8"))];
     eventually("the cluster serves", SETTLE, || {

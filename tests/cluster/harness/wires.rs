@@ -103,6 +103,7 @@ impl Wires {
         self.wait_while_cut(from, to);
         // If the node is unreachable, close the connection immediately, as a direct connection would fail.
         let Ok(far) = TcpStream::connect(target) else { return };
+
         let copy = |stream: &TcpStream| stream.try_clone().expect("a stream can be duplicated");
         let back_from = copy(&far);
         let back_to = copy(&near);

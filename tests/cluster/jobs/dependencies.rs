@@ -18,12 +18,15 @@ fn get_of_blocked_job_lists_pending_dependencies(session: &Session) {
     let x = session.submit(&session.task(1));
     let y = session.submit(&session.task(1));
     let id = session.submit(&depending(session, json!([[x, []], [y, []]])));
+
     let job = session.job(id);
     assert_eq!(job["status"], "blocked");
     assert_eq!(blocked_by(&job), vec![x, y]);
     let version = job["version"].clone();
+
     finish(session, x);
     assert_eq!(blocked_by(&session.job(id)), [y]);
+
     finish(session, y);
     let job = session.job(id);
     assert_eq!(job["status"], "queued");

@@ -49,15 +49,18 @@ fn hold_and_cancel_wait_for_a_recalled_job(session: &Session) {
     session.submit_each(&vec![session.task(1); 4]);
     let grants = claim(session, json!({"max": 4, "prefetch": 3}));
     let [_, to_hold, to_cancel, begun] = &grants[..] else { panic!("expected four grants: {grants:?}") };
+
     for (grants, verb) in [(to_hold, "bury"), (to_cancel, "cancel"), (begun, "cancel")] {
         session.verb(grants.job, verb, json!({}));
         assert_eq!(session.status(grants.job), "running");
     }
     let recall = |grant: &Grant| json!({"job": grant.job, "lease": grant.lease, "stop": "recall", "cancel": "none"});
     assert_eq!(stops(session, &json!(0))["stops"], json!([recall(to_hold), recall(to_cancel), recall(begun)]));
+
     session.lease_ok(to_hold.item("release", json!({"cause": "unstarted"})));
     session.lease_ok(to_cancel.item("release", json!({"cause": "unstarted"})));
     session.succeed(begun, json!(null));
+
     assert_eq!([to_hold, to_cancel, begun].map(|grants| session.status(grants.job)), ["buried", "canceled", "success"]);
     assert_eq!(session.job(to_hold.job)["ops"][0]["attempts"], 0);
 }

@@ -80,9 +80,11 @@ fn new_node_without_file_rejects_other_users_after_every_start() {
     for name in ["first", "second"] {
         let (node, greeting) = start_without_file(&cluster, name);
         assert!(!greeting.contains("Warning"), "{greeting}");
+
         let rejected = exchange(connect_as("nobody", &cluster.node(1).api), SUBMISSION);
         assert_eq!(status_code(&rejected), "403", "{rejected}");
         assert!(rejected.contains("--local-users group:NAME"), "{rejected}");
+
         for (path, code) in [("/", "403"), ("/metrics", "403"), ("/healthz", "200"), ("/readyz", "200")] {
             assert_eq!(status_code(&get_as("nobody", &cluster, path)), code, "{path}");
         }

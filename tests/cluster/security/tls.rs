@@ -125,11 +125,13 @@ impl Crowd {
         self.ann.gets("RAFTQ_CA", ca_file(cluster));
         operator.follow(start_worker);
         assert_eq!(self.worker.end_with(Signal::SIGTERM, SETTLE), Some(0));
+
         self.bob.work.wait_for_progress();
         let dead = cluster.kill_leader();
         self.ann.work.wait_for_progress();
         cluster.node(dead).start_with(&[]);
         cluster.settle();
+
         self.ann.gets("RAFTQ_TOKEN_FILE", token());
         self.bob.gets("RAFTQ_CA", ca_file(cluster));
         self.bob.gets("RAFTQ_TOKEN_FILE", token());

@@ -30,8 +30,10 @@ fn binary_logs_and_checkpoints_are_delivered_without_failure() {
             echo "::raftq log $long"; echo "::raftq progress 50% $long"; printf ' 10%%\r::raftq log told\r\n'
             head -c 200000 /dev/urandom > $RAFTQ_CHECKPOINT_FILE; exit 1"#;
         let id = session.submit(&json!({"queue": queue, "shell": line, "retries": 1, "backoff": {"base_ms": 1}}));
+
         let job = session.wait_status(id, "success");
         assert_eq!(result(&job), &json!(200_000), "{queue}: {job}");
+
         let log = session.get(&format!("/v1/jobs/{id}/log")).ok();
         let texts: Vec<&str> = log["log"].as_array().unwrap().iter().filter_map(|line| line["text"].as_str()).collect();
         assert_eq!(texts.len(), 2, "{queue}: {texts:?}");

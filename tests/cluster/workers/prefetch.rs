@@ -41,8 +41,10 @@ fn worker_releases_prefetched_job_that_waits_behind_long_job() {
         let ids = session.submit_each(&[vec![short_job(); 60], vec![long, short_job()]].concat());
         let long = ids[60];
         let next = ids[61];
+
         eventually("the long job starts", SETTLE, || (session.job(long)["lease_phase"] == "running").then_some(()));
         let job = session.wait_status(next, "queued");
+
         session.verb(long, "cancel", json!({"kill": true}));
         session.wait_status(next, "success");
         (!job["ops"][0]["started_at"].is_null()).then_some(job)

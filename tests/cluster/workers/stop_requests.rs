@@ -56,6 +56,7 @@ fn grace_period_outlasts_default_after_cancel_and_time_limit() {
         let mut spec = stubborn(&cluster, queue, &format!("{queue}-late"), 3600);
         spec["timeout_s"] = json!(3);
         let late = session.submit(&spec);
+
         wait_for_file(&cluster, &format!("{queue}-canceled.ready"));
         session.verb(canceled, "cancel", json!({"kill": true}));
         ["canceled", "late"].iter().for_each(|name| wait_for_file(&cluster, &format!("{queue}-{name}.term")));

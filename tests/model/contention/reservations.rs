@@ -157,6 +157,7 @@ fn reservation_on_a_worker_that_is_paused_or_dies_moves_to_another_worker() {
         cluster.run_for_s(20);
         let reservation = cluster.replica.job(urgent).reservation();
         assert_eq!(reservation.and_then(|reserved| reserved.worker.as_deref()), Some("w0"));
+
         remove(&mut cluster);
         assert!(cluster.wait_s(urgent, 60 + 800).is_some());
         assert_eq!(cluster.starts.iter().find(|start| start.job == urgent).map(|start| start.worker), Some(1));

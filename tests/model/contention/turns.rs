@@ -106,6 +106,7 @@ fn tenant_with_four_gpu_jobs_gets_as_many_turns_as_one_with_single_gpu_jobs() {
         cluster.submit(100, &Task::new("lab", 100).tenant("bob").gpus(1));
         cluster.submit(100, &Task::new("lab", 100).tenant("ann").gpus(4));
         cluster.submit(300, &Task::new("lab", 40).tenant("ann"));
+
         cluster.run_for_s(2_000);
         equal_turns(&cluster, &["ann", "bob"], |spec| spec.resources.contains_key(GPU))
     });
@@ -120,6 +121,7 @@ fn fair_queue_with_older_jobs_is_not_behind_another_queue() {
         cluster.submit(100, &Task::new("plain", 1));
         // Another tenant's turn for a newer job must not hold up the older jobs either.
         cluster.submit(5, &Task::new("lab", 1).tenant("bob"));
+
         cluster.run_for_s(24);
         let served = cluster.count("ann", |_| true);
         require(served == 20, || format!("only {served} of the older jobs have run"))

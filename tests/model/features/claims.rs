@@ -198,9 +198,11 @@ impl Run {
         let mut amount = |maximum: u64| random.random_bool(0.7).then(|| random.random_range(0..maximum));
         let free =
             Free { cores_milli: amount(8_000), ram_mb: amount(6_000), disk_mb: amount(1_500), time_s: amount(9_000) };
+
         let devices = (0..3).map(|_| pick(random, &[0, 400, 1_000, 1_000])).collect();
         let supplies = [(GPU, Supply::Devices(devices)), ("io", Supply::Amount(3_000)), ("avx512", Supply::Label)];
         let supplies = supplies.into_iter().filter(|_| random.random()).map(|(name, supply)| (name.into(), supply));
+
         Claim {
             named_resources: Supplies(supplies.collect()),
             wanted: ClaimTarget::Queues(queues.collect()),
@@ -216,6 +218,7 @@ impl Run {
         let expected = self.scan(&claim);
         let forecast = self.replica.state.forecast().expect(&claim);
         self.replica.effects.clear();
+
         let granted: Vec<JobId> = self.replica.claim(claim).iter().map(|grant| grant.job).collect();
         assert_eq!(granted, expected);
         if self.is_upgraded() {

@@ -101,9 +101,12 @@ fn retry_returns_to_its_gpu_once_no_other_remains() {
         let job = replica.submit(gpu_job());
         fill(&mut replica, SMALL);
         replica.call(job, failure());
+
         assert_eq!(fill(&mut replica, SMALL), []);
+
         replica.accept(removal);
         assert_eq!(fill(&mut replica, SMALL), [job]);
+
         replica.call(job, success(None));
         assert!(replica.state.workers()["small"].more.suspected_devices.is_empty(), "the GPU works after all");
     }

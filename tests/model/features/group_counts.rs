@@ -32,12 +32,14 @@ fn count_group_after_random_commands_matches_scan() {
         for _ in 0..if seed.is_multiple_of(2) { 0 } else { STEPS / 2 } {
             step(&mut replica, random);
         }
+
         replica.state.set_level(GROUP_TOTALS_LEVEL);
         // Commands can arrive before the ticks have counted the jobs that finished before the upgrade.
         for _ in 0..10 {
             step(&mut replica, random);
         }
         replica.advance(0);
+
         for _ in 0..STEPS {
             check_counts(&replica);
             step(&mut replica, random);

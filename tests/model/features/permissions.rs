@@ -83,8 +83,10 @@ fn delay_limit_by_worker_is_capped_by_the_policy() {
         replica.reload();
         let job = replica.submit(in_limit_group("smtp"));
         replica.start(job);
+
         let delay = LeaseActionModifier::DelayLimit { name: None, delay_ms: DELAY_MS_MAX };
         replica.call(job, LeaseAction::With(Box::new(crate::harness::jobs::failure()), delay));
+
         let until = replica.state.limit("smtp").blocked_until.expect("the group is delayed");
         assert_eq!(until.0 - replica.state.position().clocks.wall.0, expected_ms);
     }
@@ -113,9 +115,11 @@ fn evict_worker_of_another_user_requires_admin() {
             owner.run(&mut replica, register());
         }
         owner.run(&mut replica, Command::Claim(claim(true)));
+
         stranger.run(&mut replica, evict(true));
         assert_eq!(replica.status(job), Status::Running);
         assert_eq!(replica.state.workers().contains_key("w"), is_registered);
+
         Client::new(&mut replica, "eve", Role::Admin, "*").run(&mut replica, evict(true));
         assert_eq!(replica.status(job), Status::Queued);
     }

@@ -95,11 +95,14 @@ fn end_lease_with_delay_limit_blocks_only_that_group_until_delay_expires() {
         let throttled = replica.submit(in_limit_group("smtp"));
         replica.start(throttled);
         let [same_group, other_group] = ["smtp", "sms"].map(|name| replica.submit(in_limit_group(name)));
+
         let delay = LeaseActionModifier::DelayLimit { name: name.map(Into::into), delay_ms: 30_000 };
         replica.call(throttled, LeaseAction::With(Box::new(action), delay));
         let expires_at = replica.now() + 30_000;
         replica.reload();
+
         assert_eq!(replica.take(10), [other_group]);
+
         wait_for_announcement(&mut replica);
         assert_eq!(replica.now(), expires_at);
         assert!(replica.take(10).contains(&same_group));

@@ -61,9 +61,11 @@ impl RandomRun {
             self.replica.restore(point);
             self.guarantees.restored();
         }
+
         let (clocks, leader_term) = self.builder.begin(seed);
         let per_entry = if seed.requests.len() > REQUESTS_PER_ENTRY_MAX { 1 } else { REQUESTS_PER_ENTRY_MAX };
         let level = self.replica.state.level();
+
         let mut applied = Vec::new();
         for steps in seed.requests.chunks(per_entry) {
             let requests: Vec<CommandRequest> =

@@ -84,10 +84,12 @@ fn finish_all_jobs(cluster: &mut Cluster) {
         cluster.pause_worker(&name, false);
     }
     QUEUES.into_iter().for_each(|queue| cluster.pause_queue(queue, false));
+
     let supplies = Supplies(all_supplies(4).into_iter().map(|(name, supply)| (name.into(), supply)).collect());
     let mut last = Worker { programs: vec!["sh", "ffmpeg"], ..Worker::named("last", &QUEUES, 8, 16_000) };
     last.claim.named_resources = supplies;
     cluster.start_worker(last);
+
     run_for(cluster, 900_000);
     let waiting = cluster.replica.live_jobs().filter(|job| !job.has_failed());
     let waiting: Vec<_> = waiting.map(|job| (job, cluster.replica.state.wait_reasons(job.id))).collect();
@@ -115,12 +117,15 @@ fn task(random: &mut StdRng) -> Task {
         Task::command(pick(random, &QUEUES), pick(random, &["sh", "sh", "sh", "ffmpeg", "ffmpeg", "mistyped"]));
     task.run_ms = pick(random, &[1_000, 5_000, 20_000]);
     let spec = &mut task.spec;
+
     spec.priority = Some(Priority(random.random_range(-1..2)));
     spec.tenant = Some(pick(random, &["acme", "globex", "initech"]).into());
     spec.needs = Some(Needs { ram_mb: pick(random, &[0, 0, 300, 700, 1_000, 3_000]), ..Needs::default() });
     spec.when = pick(random, &[StartTime::Now, StartTime::Now, StartTime::Delay(7_000)]);
+
     let limits = LIMIT_GROUPS.into_iter().filter(|_| random.random_bool(0.15));
     spec.limits = limits.map(|name| (name.into(), None)).collect();
+
     let requests = [(GPU, pick(random, &[250, 500, 700, 1_000, 2_000])), ("io", 2_000), ("avx512", 1_000)];
     let requests = requests.into_iter().filter(|_| random.random_bool(0.2));
     spec.resources = requests.map(|(name, milli)| (name.into(), milli)).collect();

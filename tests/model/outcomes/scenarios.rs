@@ -49,10 +49,12 @@ fn raise_level_with_starving_job_starts_the_job() {
         let mut cluster = Cluster::at(PREVIOUS_SCHEDULER_LEVEL);
         let job = scenario(&mut cluster);
         assert!(cluster.run_for(10 * MINUTE_MS).is_err());
+
         cluster.replica.state.set_level(FeatureLevel::NEWEST);
         cluster.replica.advance(0);
         // A waiting claim times out eventually, and the worker sends a new claim.
         cluster.workers.iter_mut().for_each(|worker| worker.has_news = true);
+
         assert_eq!(cluster.run_for(2 * MINUTE_MS), Ok(()));
         assert_eq!(cluster.replica.status(job), Status::Success);
     }

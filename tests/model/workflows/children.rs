@@ -87,9 +87,11 @@ fn cancel_parent_cancels_only_jobs_that_its_steps_created() {
         replica.end(ids[1], Suspend(all("nested", vec![child()])));
         let grandchild = replica.child_ids(ids[1])[0];
         replica.resume(ids[2]);
+
         replica.accept(cancel(parent.0, how));
         let statuses = [shared, ids[1], grandchild, ids[2]].map(|id| replica.status(id));
         assert_eq!(statuses, [Status::Queued, Status::Canceled, Status::Canceled, running]);
+
         assert_eq!(replica.try_call(ids[2], Record(all("more", vec![child()]))), Err(Refusal::Canceling));
         replica.call(ids[2], Suspend(all("more", vec![child()])));
         assert_eq!(replica.live_jobs().map(|job| job.id).collect::<Vec<_>>(), [shared]);

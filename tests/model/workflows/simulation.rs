@@ -65,8 +65,10 @@ impl Simulation {
     fn work(&mut self, failure_rate: f64) -> bool {
         let wanted = ClaimTarget::Queues(QUEUES.map(Into::into).into());
         self.replica.claim(Claim { wanted, max: 1, steps: true, ..claim(true) });
+
         let leased = self.replica.live_jobs().filter(|job| job.lease().is_some()).map(|job| job.id);
         let Some(id) = leased.choose(&mut self.random) else { return false };
+
         let fails = self.random.random_bool(failure_rate);
         let action = self.next_call(id, fails);
         self.replica.call(id, action);

@@ -30,9 +30,11 @@ pub fn commands_below(heading: &str) -> Vec<String> {
     let line = format!("# {heading}\n");
     let pages: Vec<&str> = PAGES.into_iter().filter(|path| read_page(path).contains(&line)).collect();
     let [path] = pages[..] else { panic!("expected one page with the heading `{heading}`, found {pages:?}") };
+
     let page = read_page(path);
     let (_, below) = page.split_once(&line).expect("the page has the heading");
     let part = below.split_once("\n#").map_or(below, |(part, _)| part);
+
     let mut blocks = console_blocks(path, &line).into_iter();
     let mut found = Vec::new();
     // Every second piece is a code block.

@@ -181,6 +181,7 @@ impl<'c> Operator<'c> {
             text = text.replace(&format!("{documented_host}:7501"), &as_name(&member.peer));
             text = text.replace(&documented_host, host);
         }
+
         let etc = self.etc(node);
         let data = node.data_dir();
         text = text.replace("/etc/raftq", &etc.display().to_string());

@@ -52,6 +52,7 @@ impl Traffic {
         let known = Arc::clone(&answers);
         let file = runs.clone();
         let mut queues = queues.iter().copied().cycle();
+
         let load = Load::start(move || {
             let queue = queues.next().expect("it has no end");
             let script = format!("sleep 0.1; echo $RAFTQ_JOB_ID $RAFTQ_LEASE >> '{}'", file.display());
@@ -59,6 +60,7 @@ impl Traffic {
             let response = retry_until_definite(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
             known.lock().expect("no holder of this lock panics").note(queue, &response);
         });
+
         let traffic = Self { load, answers, runs };
         traffic.wait_for_acknowledged(MIN_ACKNOWLEDGED);
         traffic
@@ -94,12 +96,14 @@ impl Traffic {
             let is_done = |queue: &&str| client.list(&format!("{live}&queue={queue}")).is_empty();
             RUNNABLE.iter().all(is_done).then_some(())
         });
+
         let jobs = client.list("name=traffic&fields=id,status,lost,attempts");
         let mut runs = BTreeMap::<u64, Vec<String>>::new();
         for line in fs::read_to_string(&self.runs).unwrap_or_default().lines() {
             let (job, lease) = line.split_once(' ').expect("both are there");
             runs.entry(job.parse().expect("an id")).or_default().push(lease.to_owned());
         }
+
         let jobs = jobs.into_iter().map(|job| (job["id"].as_u64().expect("an id"), job)).collect();
         let answers = std::mem::take(&mut *self.answers.lock().expect("no holder of this lock panics"));
         TrafficReport { answers, jobs, runs }
@@ -171,6 +175,7 @@ impl TrafficReport {
                 assert!(runs.is_empty(), "{job} ran: {runs:?}");
                 continue;
             }
+
             assert_eq!(job["status"], "success", "{job}");
             let limit = max_runs(job);
             assert!((1..=limit).contains(&runs.len()), "{job} ran under these leases: {runs:?}");

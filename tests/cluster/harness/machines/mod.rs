@@ -70,6 +70,7 @@ impl Machines {
         let pid = self.namespaces[machine].id().to_string();
         let processes = format!("--pid=/proc/{pid}/ns/pid_for_children");
         let path = format!("PATH={PATH}");
+
         let mut arguments = vec!["--target", &pid, "--net", "--mount", "--uts", &processes];
         arguments.extend(["env", "-i", &path, "RAFTQ_PROFILE=test"]);
         let script = format!("cd; {}", line.strip_prefix("sudo ").unwrap_or(line));

@@ -26,8 +26,10 @@ impl Lsf {
         fs::create_dir_all(&programs).expect("a directory");
         let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/workers/autoscaler/lsf");
         COMMANDS.iter().for_each(|name| symlink(script, programs.join(name)).expect("a link"));
+
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("it is set"));
         let lsf = Self { directory, path };
+
         lsf.write("last", "0");
         lsf.write("most", "0");
         lsf.write("slots", &slots.to_string());

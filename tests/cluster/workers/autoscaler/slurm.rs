@@ -65,11 +65,13 @@ impl Slurm {
             fs::create_dir_all(self.run.join(directory)).expect("a directory");
         }
         let run = self.run.display().to_string();
+
         let root = self.root.display().to_string();
         let host = fs::read_to_string("/proc/sys/kernel/hostname").expect("the file is readable");
         let host = host.trim().split('.').next().expect("the first part");
         let text = include_str!("slurm.conf").replace("RUN", &run).replace("ROOT", &root).replace("HOSTNAME", host);
         fs::write(self.run.join("slurm.conf"), site(text)).expect("the file is writable");
+
         let key = self.run.join("munge.key");
         fs::write(&key, rand::random::<[u8; 32]>().repeat(4)).expect("the file is writable");
         fs::set_permissions(key, fs::Permissions::from_mode(0o600)).expect("the test owns the file");

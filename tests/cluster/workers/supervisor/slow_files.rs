@@ -203,11 +203,14 @@ fn slow_result_files_use_no_shared_blocking_thread() {
         let worker = StandaloneWorker::new();
         let slow = SlowFile::new(&worker, "argv");
         let link = |variable: &str| format!("ln -s {} ${variable}", slow.path.display());
+
         let result = worker.start(json!({"shell": link("RAFTQ_RESULT_FILE")}));
         slow.until_blocking().await;
         let checkpoint =
             worker.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
+
         assert_eq!(worker.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
+
         result.cancel(CancelMode::Term);
         assert_failed(&report_of(&result).await, FailureReason::Killed);
         assert_failed(&report_of(&checkpoint).await, FailureReason::Time);

@@ -30,10 +30,12 @@ fn submit_to_empty_group_starts_new_batch_only_after_its_end() {
         let mut replica = Replica::new();
         let old = replica.submit(member());
         replica.accept(cancel(old.0, CancelHow::Waiting));
+
         end(&mut replica);
         replica.reload();
         let new = replica.submit(member());
         replica.run_to_success(new);
+
         assert_eq!(replica.outcome_for_new_callback(), expected);
     }
 }

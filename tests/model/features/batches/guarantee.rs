@@ -133,6 +133,7 @@ impl Run {
         let is_live = counted.any(|job| (job.user, job.batch) == (user, batch) && !job.status.is_final());
         let batch = batch + usize::from(may_have_ended && !is_live);
         self.batches[user] = (batch, false);
+
         let mut spec = member();
         spec.policy.on_failure = pick(&mut self.random, &[FailureRule::Bury, FailureRule::Error]);
         let id = submit(&mut self.replica, &self.users[user], spec);

@@ -89,11 +89,13 @@ fn resubmit_key_supersedes_only_that_failure_even_after_its_deletion() {
         if is_deleted {
             replica.accept(Command::Delete { ids: failed.into() });
         }
+
         for (key, errors) in [("a", 1), ("b", 0)] {
             let again = replica.submit(keyed(key));
             replica.run_to_success(again);
             assert_eq!(replica.counts(), GroupCounts { succeeded: 2 - errors, errors, ..GroupCounts::default() });
         }
+
         let members = replica.state.group_members(&replica.rows, &GROUP.into(), None);
         assert_eq!(members.deleted, 0);
         assert!(!members.contains(&replica.rows, failed[0], false));

@@ -264,8 +264,10 @@ fn start_run_at(replica: &mut Replica, name: &str, at: WallMs) -> JobId {
     };
     let put = ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: false };
     replica.accept(Command::Schedule(put));
+
     let slot = DueSlot { at, text: "long ago".into(), missed: false };
     replica.accept(Command::Schedule(ScheduleChange::Backfill { name: name.into(), slot }));
+
     let id = replica.last_job();
     assert_eq!(replica.spec(id).and_then(|spec| spec.slot), Some(at));
     replica.start(id);

@@ -68,11 +68,13 @@ impl Pair {
             self.model.restore(restore_point);
             self.restore(restore_point).map_err(|error| self.with_trace(&error))?;
         }
+
         let before = self.model.clone();
         let (requests, in_model) = self.requests(seed);
         let clocks = self.model.now;
         let leader_term = self.model.leader_term;
         let entry = QueueEntry { clocks, leader_term, requests };
+
         self.compare(&entry, before, in_model)?;
         Ok(LogStep { level: FeatureLevel::NEWEST, restore_point, entry })
     }

@@ -75,9 +75,11 @@ impl Cluster {
             offer.worker != claim.worker && offer.wanted.queues().iter().any(|queue| contested.contains(queue))
         };
         claim.rivals = self.workers.iter().filter_map(|other| other.offer()).filter(is_rival).collect();
+
         let response = self.replica.run(Command::Leases { items, claim: Some(claim) });
         let CommandResponse::Leases { results, claimed } = response else { panic!("{response:?}") };
         assert!(results.iter().all(Result::is_ok), "{results:?}");
+
         let grants: Vec<ClaimGrant> = claimed.into_iter().map(|grant| grant.expect("the claim is valid")).collect();
         self.workers[worker].has_news |= !grants.is_empty();
         grants.iter().for_each(|grant| self.start_job(worker, grant));
@@ -89,11 +91,14 @@ impl Cluster {
         let now = self.now();
         let name = self.workers[worker].name();
         let task = self.tasks.get_mut(&id).expect("the job was submitted");
+
         assert!(!self.paused_workers.contains(name), "job {id} was granted to the paused worker {name}");
         assert!(!self.paused_queues.contains(&task.spec.queue), "job {id} was granted from a paused queue");
+
         task.grants += 1;
         let lease = self.replica.job(id).lease().expect("the job was granted");
         self.workers[worker].start(id, lease, task, now);
+
         let spec = task.spec.clone();
         spec.limits.iter().for_each(|(limit, _)| self.check_limit(id, limit));
         self.starts.push(Start { job: id, at: now, worker, spec });

@@ -135,9 +135,11 @@ impl Cluster {
     pub fn start_worker(&mut self, mut worker: Worker) {
         let position = self.workers.iter().position(|other| other.name() == worker.name());
         position.inspect(|position| self.release_jobs(*position));
+
         self.last_instance += 1;
         worker.instance = self.last_instance;
         worker.claim.pid = self.last_instance as u32;
+
         self.replica.accept(worker.registration(WORKER_TTL_MS_MAX));
         if worker.claim.pool {
             self.replica.leader_term.incarnation += 1;

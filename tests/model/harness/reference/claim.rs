@@ -206,12 +206,14 @@ impl Model {
         self.fail_if_overdue(id);
         let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
         let status = job.status();
+
         if let Some((_, lease)) = job.leased_op() {
             return Err(Refusal::Claimed { owner: lease.worker.clone() });
         }
         if status.is_final() {
             return Err(Refusal::Finished { status });
         }
+
         let is_ready = match claimant.claim.wanted {
             ClaimTarget::AnyState(_) => job.depends[job.current()].iter().all(Dependency::is_met),
             _ => status == Status::Queued && !self.is_paused(&job.spec.queue),

@@ -118,6 +118,7 @@ impl Model {
         if !job.is_retried_by(policy) {
             return Ok(SubmitOutcome::Existing);
         }
+
         // A job that cannot take the new settings is retried with its old ones.
         let spec = job.with_settings(new).filter(|spec| self.check_edit(id, spec).is_ok());
         self.respecify(id, Spec { when: new.when, ..spec.unwrap_or_else(|| Spec::clone(&job.spec)) }).ok();
@@ -135,6 +136,7 @@ impl Model {
             self.check_changed_jobs();
         }
         self.job_mut(id).deadlines_from = self.now.wall;
+
         let job = self.job_mut(id);
         job.wait.set_start(start);
         job.submitted_at = now;

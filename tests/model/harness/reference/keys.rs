@@ -115,6 +115,7 @@ impl Model {
         let (singles, others): (Vec<_>, Vec<_>) = due.into_iter().partition(|(_, name)| name.is_single);
         let due = others.into_iter().take(DROPPED_BY_TICK).chain(singles);
         let due: Vec<_> = due.map(|(id, _)| id.clone()).collect();
+
         self.names_dropped += due.len() as u32;
         due.iter().for_each(|id| drop(self.keys.remove(id)));
     }

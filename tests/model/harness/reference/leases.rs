@@ -176,8 +176,10 @@ impl Model {
         let job = self.job_mut(id);
         let lease = job.ops[op].lease_mut().expect("its lease was found");
         let was_prefetched = std::mem::take(&mut lease.prefetched);
+
         lease.host = host.map_or(lease.host.clone(), Into::into);
         lease.pid = pid.unwrap_or(lease.pid);
+
         if let OpStatus::Reserved(lease) = job.ops[op].status.clone() {
             job.ops[op].status = OpStatus::Running(lease);
             job.count_start(op, wall);
@@ -217,6 +219,7 @@ impl Model {
             return;
         }
         lease.log_next = seq.map_or(lease.log_next, |seq| seq.saturating_add(1));
+
         let line =
             |(kind, text): &(Box<str>, Box<str>)| LogLine { op: op as u32, at, kind: kind.clone(), text: text.clone() };
         job.log.extend(lines.iter().map(line).map(Arc::new));

@@ -190,11 +190,13 @@ impl Model {
             .filter(|(end, _)| old(end.0))
             .collect();
         eligible.sort();
+
         let behind = |job: &(WallMs, JobId)| autoarchive.after.is_none_or(|after| *job > after);
         let chunk: Vec<_> = eligible.iter().copied().filter(behind).take(autoarchive.limit as usize).collect();
         for (_, id) in &chunk {
             self.archive(*id).expect("the job has ended");
         }
+
         let left = (eligible.len() - chunk.len()) as u64;
         let next = chunk.last().copied().filter(|_| left > 0 && chunk.len() == autoarchive.limit as usize);
         CommandResponse::Archived { archived: chunk.len() as u64, left, next }

@@ -97,6 +97,7 @@ impl Model {
     pub(super) fn update_tenants(&mut self) {
         let fair = || self.live().filter(|job| self.fair_queues.contains(&job.spec.queue));
         let tenants: BTreeSet<Tenant> = fair().map(Job::tenant).collect();
+
         let uses = fair().flat_map(|job| job.limit_groups().into_iter().map(|name| (job.tenant(), name.clone())));
         let mut used = BTreeSet::new();
         let mut shared = BTreeSet::new();
@@ -106,6 +107,7 @@ impl Model {
                 shared.insert(limit);
             }
         }
+
         self.shared_limits = shared;
         self.turns.retain(|tenant, _| tenants.contains(tenant));
     }

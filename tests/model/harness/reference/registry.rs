@@ -183,12 +183,14 @@ impl Model {
         let (jobs, leases): (Vec<_>, Vec<&Lease>) = leases.filter(|(_, lease)| lease.leader_term.is_none()).unzip();
         let renewals = leases.iter().filter_map(|lease| Some(ClusterMs(lease.deadline?.0 - lease.length_ms)));
         let registered = self.workers.get(name).map(|worker| worker.expires.unwrap_or(ClusterMs::NEVER));
+
         let alive_until = renewals.map(|at| at.after(SILENCE_MS)).chain(registered).max();
         let alive_until = alive_until.or(self.paused_workers.contains(name).then_some(ClusterMs(0)));
         let wait_ms = alive_until.ok_or_else(|| unknown(name))?.0.saturating_sub(self.now.cluster.0);
         if wait_ms > 0 && !force && !jobs.is_empty() {
             return Err(Refusal::WorkerAlive { worker: name.into(), held: jobs.len() as u64, wait_ms });
         }
+
         self.effects.settings |= self.paused_workers.remove(name);
         let removed = self.remove_worker(name);
         jobs.iter().for_each(|id| self.lose(*id));

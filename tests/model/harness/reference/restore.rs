@@ -10,11 +10,13 @@ impl Model {
     pub fn restore(&mut self, restore_point: &RestorePoint) {
         let clocks = EntryClocks { cluster: self.now.cluster, wall: restore_point.wall };
         self.begin(restore_point.index, clocks, LeaderTerm::default());
+
         self.last_job = self.last_job.max(restore_point.last_job);
         self.last_lease = self.last_lease.max(restore_point.last_lease);
         if restore_point.paused {
             self.paused.insert("".into(), None);
         }
+
         self.live_ids(|job| job.leased_op().is_some()).into_iter().for_each(|id| self.lose(id));
         self.check_changed_jobs();
         self.wake_all();

@@ -211,6 +211,7 @@ impl Model {
         if let Some(drained) = self.drained() {
             return Err(drained);
         }
+
         let mut spec = Spec::clone(&schedule.definition.spec);
         spec.name.get_or_insert_with(|| name.into());
         spec.submitted_by = Some(schedule.by.clone());
@@ -219,6 +220,7 @@ impl Model {
         spec.reasons.push(Reason { source: "schedule".into(), text: why.into(), at: self.now.wall });
         spec.slot = slot;
         spec.schedule = Some(name.into());
+
         // One failure must not stop a schedule, so by default a failed job does not hold its key.
         let plans = self.plan(&[Ok(Arc::new(spec))], OnConflict::AddIfFailed, &[]);
         self.submit_each(plans, OnConflict::AddIfFailed).remove(0)

@@ -41,12 +41,14 @@ impl Model {
         if !(1..=AGE_MS_MAX).contains(&for_ms) {
             return CommandResponse::Refused(invalid("for_ms"));
         }
+
         let end = Some(self.now.cluster.after(for_ms));
         let queue = queue.unwrap_or_else(|| Arc::from(""));
         let lasts_longer = |before: &Option<ClusterMs>| before.is_none() || *before >= end;
         if self.paused.get(&queue).is_some_and(lasts_longer) {
             return CommandResponse::Done;
         }
+
         let before = self.paused.insert(queue, end);
         self.effects.settings |= before != Some(end);
         CommandResponse::Done
@@ -74,11 +76,13 @@ impl Model {
         if change.size.is_some_and(|size| size > POOL_SIZE_MAX) {
             return CommandResponse::Refused(invalid("size"));
         }
+
         let before = self.pool.clone();
         let pool = &mut self.pool;
         pool.active = change.active.unwrap_or(pool.active);
         pool.size = change.size.unwrap_or(pool.size);
         pool.queues = change.queues.clone().unwrap_or_else(|| pool.queues.clone());
+
         self.effects.settings |= *pool != before;
         CommandResponse::Pool(pool.clone())
     }
@@ -87,6 +91,7 @@ impl Model {
         if let Some(field) = invalid_field(change) {
             return CommandResponse::Refused(invalid(field));
         }
+
         self.effects.settings = true;
         let settings = &mut self.settings;
         settings.live_jobs_max = change.live_jobs_max.unwrap_or(settings.live_jobs_max);

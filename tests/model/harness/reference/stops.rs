@@ -50,6 +50,7 @@ impl Model {
         let signal = job.ops[job.current()].cancel_signal();
         let grace_ms = job.spec.policy.grace_ms.unwrap_or(GRACE_MS);
         let Some(lease) = job.lease_mut().filter(|lease| lease.leader_term.is_none()) else { return Ok(()) };
+
         if lease.grace_until.is_some_and(|until| now > until) {
             return Err(grace_expired());
         }

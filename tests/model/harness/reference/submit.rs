@@ -128,6 +128,7 @@ impl Model {
         if added.is_empty() || check_size(&spec, job.output_bytes()).is_some() {
             return;
         }
+
         let job = self.job_mut(id);
         job.spec = Arc::new(spec);
         if job.status().is_final() {

@@ -84,9 +84,11 @@ fn start_run(run: &mut Run) -> Option<JobId> {
     };
     let put = ScheduleChange::Put { name: SCHEDULE.into(), definition: Box::new(definition), if_absent: true };
     run.send("ops", Command::Schedule(put));
+
     let response = run.send("ops", Command::Schedule(ScheduleChange::Run { name: SCHEDULE.into() }));
     let CommandResponse::Submitted(mut results) = response else { return None };
     let id = results.pop()?.ok()?.id;
+
     run.send_as_node(Command::Claim(Claim { wanted: ClaimTarget::Ids(vec![id]), ..claim(true) }));
     Some(id)
 }

@@ -34,6 +34,7 @@ pub fn job(run: &mut Run) -> Spec {
     spec.policy.retries = pick(random, &[0, 2, 2]);
     spec.policy.backoff_base_ms = pick(random, &[0, 100]);
     spec.policy.on_failure = pick(random, &[FailureRule::Bury, FailureRule::Error]);
+
     if random.random_bool(0.1) {
         spec.queue = pick(random, &GPU_QUEUES).into();
         spec.resources.insert(GPU.into(), UNIT_MILLI);
