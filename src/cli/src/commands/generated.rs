@@ -117,7 +117,7 @@ mod tests {
         assert!(commands.len() > 40, "{}", commands.len());
         for command in commands {
             let page = render_man_page(&Man::new(command.clone()), &command);
-            let page = String::from_utf8(page).expect("text").replace("\\-", "-");
+            let page = String::from_utf8(page).unwrap().replace("\\-", "-");
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(clap::Arg::get_long) {
                 let is_listed = page.contains(&format!("--{flag}")) || flag == "help" || flag == "version";
                 assert!(is_listed, "{}: --{flag} is not in: {page}", command.get_name());

@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn invalid_regex_is_matched_literally() {
-        assert!(parse_pattern("foo(").expect("taken").is_match(b"a foo( b"));
-        assert!(parse_pattern("a|b").expect("taken").is_match(b"b"));
+        assert!(parse_pattern("foo(").unwrap().is_match(b"a foo( b"));
+        assert!(parse_pattern("a|b").unwrap().is_match(b"b"));
     }
 }

@@ -357,7 +357,7 @@ mod tests {
     fn flags_override_every_config_section() {
         let line = "node --config n.toml --pool-size 3 --pool-queues a,b --pool-active false --names q.example --profile wan \
                     --election-max-ms 900 --crash-hint false";
-        let overrides = TestCli::try_parse_from(line.split_whitespace()).expect("parses").node.overrides();
+        let overrides = TestCli::try_parse_from(line.split_whitespace()).unwrap().node.overrides();
         let queues = Some(vec!["a".to_owned(), "b".to_owned()]);
         assert_eq!(overrides.pool, RawPool { active: Some(false), size: Some(3), queues, ..RawPool::default() });
         assert_eq!(overrides.raft.election_max_ms, Some(900));

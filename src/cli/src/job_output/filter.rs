@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn filter_matches_lines_across_chunks() {
         let text = b"error: a\nfine\n\xff error\nlast error";
-        let pattern = Regex::new("error$|^error").expect("valid");
+        let pattern = Regex::new("error$|^error").unwrap();
         for size in [1, 3, 100] {
             let mut matching = LineMatcher::new(Some(pattern.clone()));
             let mut passed: Vec<u8> = text.chunks(size).flat_map(|chunk| matching.filter(chunk)).collect();

@@ -52,11 +52,13 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let downtime = DowntimeMeter::default();
         let window = MeasurementWindow { from: start, to: at(9000) };
+
         downtime.record_response(at(0), window);
         downtime.record_response(at(20), window);
         downtime.begin_round();
         downtime.record_response(at(320), window);
         downtime.record_response(at(325), window);
+
         let longest = Duration::from_millis(300);
         assert_eq!(downtime.rounds(), vec![longest]);
         assert_eq!(downtime.longest(), longest);

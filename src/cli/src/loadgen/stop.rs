@@ -41,8 +41,10 @@ mod tests {
         let stop = StopSignal::after_submissions(Some(5));
         stop.count_submitted(4);
         assert!(!stop.is_set());
+
         stop.count_submitted(4);
         assert!(stop.is_set());
+
         let endless = StopSignal::after_submissions(None);
         endless.count_submitted(u64::MAX);
         assert!(!endless.is_set());

@@ -116,7 +116,7 @@ mod tests {
             let mut filter = new_filter();
             let mut visible: Vec<u8> = text.as_bytes().chunks(size).flat_map(|chunk| filter.filter(chunk)).collect();
             visible.extend(filter.flush());
-            assert_eq!(String::from_utf8(visible).expect("text"), expected, "in chunks of {size}");
+            assert_eq!(String::from_utf8(visible).unwrap(), expected, "in chunks of {size}");
         }
     }
 

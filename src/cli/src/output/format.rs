@@ -323,6 +323,7 @@ mod tests {
         let headings = [("ID", content), ("API", content), ("LAG", optional), ("PEER", content)];
         let rows = [["1", "127.0.0.1:7401", "0", "127.0.0.1:7501"].map(Cell::from).to_vec()];
         let render = |width| render_columns(&headings, &rows, RenderContext { width, color: false, now: 0 });
+
         assert!(render(39).ends_with("\n1   127.0.0.1:7401  0    127.0.0.1:7501\n"));
         assert_eq!(render(38), "ID  API             PEER\n1   127.0.0.1:7401  127.0.0.1:7501\n");
         assert_eq!(render(20), "ID  API\n1   127.0.0.1:7401\n\nID  PEER\n1   127.0.0.1:7501\n");

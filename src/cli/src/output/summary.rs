@@ -49,12 +49,15 @@ mod tests {
         let counts = |matched, changed, refused| {
             BulkAnswer::from(raftq_api::BulkAnswer { matched, changed, refused, ..Default::default() })
         };
+
         assert_eq!(bulk_summary("cancel", &counts(13, 12, 1), false), "Canceled 12 jobs (1 rejected).");
         assert_eq!(bulk_summary("kick", &counts(1, 1, 0), false), "Retried 1 job.");
         assert_eq!(bulk_summary("delete", &counts(2, 0, 0), true), "Would delete 2 jobs.");
+
         let mut forecast = counts(3, 0, 0);
         forecast.would_change = Some(1);
         assert_eq!(bulk_summary("retry", &forecast, true), "Would retry 1 job (2 unchanged).");
+
         assert_eq!(bulk_summary("cancel", &counts(0, 0, 0), true), "No jobs match.");
     }
 }

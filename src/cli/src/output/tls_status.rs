@@ -78,6 +78,7 @@ mod tests {
             "reload_failed": false,
         } });
         let status: ClusterStatus = serde_json::from_value(status).unwrap();
+
         assert_eq!(summary(&status).as_deref(), Some("api optional, nodes require"));
         let expect = [
             "clients connect to node 2 without TLS, from 10.0.0.9",
@@ -86,6 +87,7 @@ mod tests {
             &format!("clients reject node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
         ];
         assert_eq!(tls_warnings(&status, 0), expect);
+
         let plaintext = ClusterStatus::default();
         assert_eq!(summary(&plaintext), None);
         assert_eq!(tls_warnings(&plaintext, 0).len(), 0);

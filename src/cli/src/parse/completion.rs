@@ -117,8 +117,9 @@ mod tests {
     #[test]
     fn each_shell_gets_a_script_that_calls_raftq() {
         for shell in [Shell::Bash, Shell::Elvish, Shell::Fish, Shell::PowerShell, Shell::Zsh] {
-            let script = String::from_utf8(script(shell).expect("it is written to memory")).expect("text");
-            assert!(script.contains(VARIABLE) && script.contains(NAME), "{shell}: {script}");
+            let script = String::from_utf8(script(shell).expect("it is written to memory")).unwrap();
+            assert!(script.contains(VARIABLE), "{shell}: {script}");
+            assert!(script.contains(NAME), "{shell}: {script}");
         }
         assert!(Cli::try_parse_from([NAME, "list"]).is_ok());
     }
@@ -131,7 +132,9 @@ mod tests {
             let argument = command.get_arguments().find(|argument| argument.get_id() == id).expect("an argument");
             argument.get::<ArgValueCandidates>().is_some()
         };
-        assert!(asks(&["show"], "ids") && asks(&["submit"], "queue") && asks(&["schedule", "pause"], "name"));
+        assert!(asks(&["show"], "ids"));
+        assert!(asks(&["submit"], "queue"));
+        assert!(asks(&["schedule", "pause"], "name"));
         assert!(!asks(&["submit"], "name"), "a new job may have any name");
     }
 }

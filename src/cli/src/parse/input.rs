@@ -171,7 +171,7 @@ mod tests {
 
     fn read(input: &InputFile) -> String {
         let mut text = String::new();
-        input.text().and_then(|mut reader| reader.read_to_string(&mut text)).expect("text");
+        input.text().and_then(|mut reader| reader.read_to_string(&mut text)).unwrap();
         text
     }
 
@@ -179,7 +179,7 @@ mod tests {
     fn file_can_be_reread_but_stream_cannot() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("jobs");
-        fs::write(&path, "one\ntwo\n").expect("written");
+        fs::write(&path, "one\ntwo\n").unwrap();
         let file = InputFile::open(&path).expect("the file exists");
         assert!(!file.is_stream());
         assert_eq!(file.length(), Some(8));
@@ -214,8 +214,8 @@ mod tests {
             (b"\xff\xfe{\0}\0", Ok("{}")),
             (b"caf\xe9", Err("0xe9")),
         ] {
-            fs::write(&path, bytes).expect("written");
-            match (read_text(path.to_str().expect("text")), text) {
+            fs::write(&path, bytes).unwrap();
+            match (read_text(path.to_str().unwrap()), text) {
                 (Ok(read), Ok(text)) => assert_eq!(read, text),
                 (Err(fault), Err(part)) => assert!(fault.contains(part), "{fault}"),
                 (read, _) => panic!("{bytes:x?}: {read:?}"),

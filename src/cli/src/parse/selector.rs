@@ -303,7 +303,8 @@ mod tests {
         assert!(parse_statuses("done").unwrap_err().contains("waiting, scheduled, retrying"));
         assert!(parse_statuses("on_hold,on-hold,buried,pending").is_ok());
         assert!(parse_state("buried").unwrap_err().ends_with("use --status"));
-        assert!(parse_text(" ").is_err() && parse_indexes("").is_err());
+        assert!(parse_text(" ").is_err());
+        assert!(parse_indexes("").is_err());
     }
 
     #[test]
@@ -316,7 +317,7 @@ mod tests {
 
     #[test]
     fn duplicate_ids_are_deduplicated() {
-        let ids = ["5", "3-6", "5"].map(|ids| ids.parse().expect("ids")).to_vec();
+        let ids = ["5", "3-6", "5"].map(|ids| ids.parse().unwrap()).to_vec();
         let selection = SelectorArgs { ids, ..SelectorArgs::default() };
         assert_eq!(selection.ids(), [5, 3, 4, 6]);
         assert_eq!(selection.id_chunks(3), [Some("5,3,4".to_owned()), Some("6".to_owned())]);

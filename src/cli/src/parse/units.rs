@@ -320,9 +320,11 @@ mod tests {
         assert_eq!(parse_megabytes("1.5G"), Ok(1536));
         assert_eq!(parse_megabytes("2gb"), Ok(2048));
         assert!(parse_megabytes("2X").is_err());
+
         assert_eq!("17".parse::<IdRange>().map(|ids| ids.iter().collect()), Ok(vec![17]));
         assert_eq!("17-19".parse::<IdRange>().map(|ids| ids.iter().collect()), Ok(vec![17, 18, 19]));
         assert_eq!("1-1000000".parse::<IdRange>().map(|ids| ids.iter().count()), Ok(1_000_000));
+
         for (text, why) in [
             ("0", "IDs start at 1"),
             ("0-3", "IDs start at 1"),
@@ -378,11 +380,12 @@ mod tests {
 
         assert!(parse_wall_time("2026-11-21T18:00").is_ok());
         assert!(parse_wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));
-        assert!(parse_wall_time("soon").is_err() && parse_since("soon").is_err());
+        assert!(parse_wall_time("soon").is_err());
+        assert!(parse_since("soon").is_err());
         assert!(
             parse_since("yesterday")
                 .is_ok_and(|at| parse_until("yesterday") == Ok(parse_since("today").expect("a day"))
-                    && at < parse_until("now").expect("now"))
+                    && at < parse_until("now").unwrap())
         );
 
         assert_eq!(format_duration(Duration::from_millis(850)), "850ms");

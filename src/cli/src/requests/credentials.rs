@@ -337,28 +337,28 @@ mod tests {
 
     #[test]
     fn update_with_outdated_members_keeps_responder_and_configured_servers() {
-        let directory = tempfile::tempdir().expect("created");
+        let directory = tempfile::tempdir().unwrap();
         let credentials = CredentialsDir::new(directory.path());
-        credentials.overwrite(&trust(&["new:1", "new:2"])).expect("written");
+        credentials.overwrite(&trust(&["new:1", "new:2"])).unwrap();
         let update = |members: &[&str], responder: &str| {
-            credentials.update(&trust(members), responder).expect("written");
-            credentials.servers().expect("read")
+            credentials.update(&trust(members), responder).unwrap();
+            credentials.servers().unwrap()
         };
 
         assert_eq!(update(&["old:1", "old:2"], "new:2"), ["new:2", "old:1", "old:2"]);
         assert_eq!(update(&["new:1", "new:2"], "new:2"), ["new:2", "new:1"]);
         assert_eq!(update(&["new:1", "new:2"], "tunnel:1"), ["new:1", "new:2"], "--server applies to one command");
 
-        credentials.add_servers(&["balancer:1".to_owned(), "new:2".to_owned()]).expect("written");
+        credentials.add_servers(&["balancer:1".to_owned(), "new:2".to_owned()]).unwrap();
         assert_eq!(update(&["new:2", "new:3"], "balancer:1"), ["balancer:1", "new:2", "new:3"]);
         assert_eq!(update(&["new:4"], "new:4"), ["new:4", "balancer:1", "new:2"]);
     }
 
     #[test]
     fn follow_accepts_only_its_own_id_or_addresses() {
-        let directory = tempfile::tempdir().expect("created");
+        let directory = tempfile::tempdir().unwrap();
         let credentials = CredentialsDir::new(directory.path());
-        credentials.overwrite(&trust(&["a:1"])).expect("written");
+        credentials.overwrite(&trust(&["a:1"])).unwrap();
         let follow = |id: &str, server: &str, members: &[&str]| {
             let cluster = ReachedCluster {
                 trust: trust(members),
@@ -366,8 +366,8 @@ mod tests {
                 configured: vec![server.to_owned()],
                 responder: server.to_owned(),
             };
-            credentials.follow(&cluster).expect("written");
-            credentials.servers().expect("read")
+            credentials.follow(&cluster).unwrap();
+            credentials.servers().unwrap()
         };
 
         assert_eq!(follow("copy", "spare:1", &["spare:1"]), ["a:1"], "before the ID is known");

@@ -88,7 +88,7 @@ mod tests {
         let whole = format!("worker-{}-{}", "0f".repeat(32), secret.reveal());
         assert_eq!(whole.parse::<JoinTicket>().ok().map(|ticket| ticket.kind), Some(MachineKind::Worker));
         for damaged in [&whole[1..], &whole[..whole.len() - 1], &whole.replacen("0f", "", 1), secret.reveal(), ""] {
-            let error = damaged.parse::<JoinTicket>().err().expect("rejected").to_string();
+            let error = damaged.parse::<JoinTicket>().err().unwrap().to_string();
             assert!(!error.contains(secret.id()), "{error}");
         }
     }

@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn last_matches_are_found_across_chunks() {
         let text = b"error 1\nfine\nerror 2\nerror 3\nfine\nerr";
-        let pattern = Regex::new("^error").expect("valid");
+        let pattern = Regex::new("^error").unwrap();
         for size in [1, 5, 100] {
             for (lines, begin) in [(0, 34), (1, 21), (2, 13), (9, 0)] {
                 let mut matches = MatchOffsets::default();
@@ -351,7 +351,7 @@ mod tests {
 
     #[test]
     fn unterminated_last_line_counts_at_end_of_stream() {
-        let pattern = Regex::new("error").expect("valid");
+        let pattern = Regex::new("error").unwrap();
         for (text, lines, begin) in [("error 1\nerror 2", 1, 8), ("error 1\nfine", 1, 0), ("error 1\nerror 2", 0, 15)] {
             let mut matches = MatchOffsets::default();
             matches.scan(0, text.as_bytes(), lines, &pattern);

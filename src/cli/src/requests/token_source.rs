@@ -127,12 +127,12 @@ mod tests {
     fn file_is_exposed_if_world_readable_and_traversable() {
         let directory = tempfile::tempdir().expect("a directory");
         let file = directory.path().join("token");
-        fs::write(&file, "raftq_").expect("written");
+        fs::write(&file, "raftq_").unwrap();
         for (of_directory, of_file, expected) in
             [(0o755, 0o644, true), (0o700, 0o644, false), (0o755, 0o600, false), (0o755, 0o640, false)]
         {
             for (path, mode) in [(directory.path(), of_directory), (&file, of_file)] {
-                fs::set_permissions(path, Permissions::from_mode(mode)).expect("allowed");
+                fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
             }
             assert_eq!(is_world_readable(&file), expected, "{of_directory:o} {of_file:o}");
         }

@@ -155,12 +155,12 @@ mod tests {
     #[test]
     fn setup_keeps_chosen_interface_until_node_moves() {
         let text = "api = \"192.0.2.1:7401\"\npeer = \"192.0.2.1:7501\"\n";
-        let mut document: DocumentMut = text.parse().expect("valid");
+        let mut document: DocumentMut = text.parse().unwrap();
 
-        set_addresses(document.as_table_mut(), &NodeAddresses::new("192.0.2.1", None, None).expect("valid"));
+        set_addresses(document.as_table_mut(), &NodeAddresses::new("192.0.2.1", None, None).unwrap());
         assert_eq!(document.to_string(), text);
 
-        let moved = NodeAddresses::new("192.0.2.2", None, None).expect("valid");
+        let moved = NodeAddresses::new("192.0.2.2", None, None).unwrap();
         set_addresses(document.as_table_mut(), &moved);
         assert_eq!(document["api"].as_str(), Some(moved.api.all_interfaces().as_str()));
         assert_eq!(document["advertise_api"].as_str(), Some("192.0.2.2:7401"));

@@ -60,8 +60,8 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name: &str, text: &str, mode: u32| {
             let path = directory.path().join(name);
-            fs::write(&path, text).expect("written");
-            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).expect("set");
+            fs::write(&path, text).unwrap();
+            fs::set_permissions(&path, fs::Permissions::from_mode(mode)).unwrap();
         };
         write("job.sh", "#!/bin/bash -e\n#SBATCH --mem=4G\ntrue\n", 0o644);
         write("plain", "true\n", 0o644);
@@ -72,7 +72,7 @@ mod tests {
 
         let run = |command: &str| {
             let words = command.split(' ').map(str::to_owned).collect();
-            resolve_program(words, directory.path().to_str().expect("UTF-8")).join(" ")
+            resolve_program(words, directory.path().to_str().unwrap()).join(" ")
         };
         for (typed, runs) in [
             ("job.sh a b", "/bin/bash -e ./job.sh a b"),

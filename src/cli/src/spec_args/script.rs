@@ -136,15 +136,16 @@ mod tests {
     #[test]
     fn find_script_ignores_data_files() {
         let directory = tempfile::tempdir().expect("a directory");
-        std::fs::write(directory.path().join("job.sh"), "true\r\n").expect("written");
+        std::fs::write(directory.path().join("job.sh"), "true\r\n").unwrap();
         let find = |line: &str| {
             let argv: Vec<String> = line.split(' ').map(str::to_owned).collect();
-            Script::find(&argv, directory.path().to_str().expect("UTF-8"))
+            Script::find(&argv, directory.path().to_str().unwrap())
         };
         for line in ["./job.sh", "/bin/bash -e ./job.sh", "/usr/bin/env bash job.sh", "python3.12 job.sh"] {
             let warnings = find(line).expect(line).warnings();
             assert!(matches!(&*warnings, [warning] if warning.contains("dos2unix")), "{line}: {warnings:?}");
         }
-        assert!(find("cat job.sh").is_none() && find("sh missing.sh").is_none());
+        assert!(find("cat job.sh").is_none());
+        assert!(find("sh missing.sh").is_none());
     }
 }

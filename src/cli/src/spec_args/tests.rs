@@ -43,8 +43,8 @@ fn every_job_kind_builds_a_spec() {
 
 #[test]
 fn slurm_flags_are_equivalent_aliases() {
-    let slurm = parse("--partition etl --job-name load --chdir /srv --cpus-per-task 2 --wrap ls").expect("flags");
-    let ours = parse("--queue etl --name load --cwd /srv --cores 2 --shell ls").expect("flags");
+    let slurm = parse("--partition etl --job-name load --chdir /srv --cpus-per-task 2 --wrap ls").unwrap();
+    let ours = parse("--queue etl --name load --cwd /srv --cores 2 --shell ls").unwrap();
     let text = |spec: &Spec| serde_json::to_string(spec).expect("specs encode");
     assert_eq!(text(&slurm), text(&ours));
 }

@@ -275,13 +275,16 @@ mod tests {
             dependency_warning(&sample(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
         };
         let (ended, errors) = (FinalStatuses::default(), FinalStatuses { error: true, ..FinalStatuses::default() });
+
         assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
         assert!(awaited("error", ended).contains("use -d 17:succeeded"));
         assert_eq!([awaited("running", ended), awaited("buried", errors), awaited("error", errors)], ["", "", ""]);
+
         let mut named = References::default();
         named.add_limits(["db", "dbb", "new:3"]);
         let known = json!({ "limits": [{ "name": "db", "max": 2, "running": 0 }, { "name": "dbb", "max": null, "running": 0 }] });
         let known: LimitListResponse = serde_json::from_value(known).expect("a list of limits");
+
         let remarks = limit_warnings(&named.limits.iter().map(|name| &**name).collect::<Vec<_>>(), &known);
         assert!(
             matches!(&*remarks, [one] if one.contains("group `dbb` does not exist") && one.ends_with("did you mean `db`?"))

@@ -99,7 +99,8 @@ fn render_short_help_of_submit_fits_on_one_screen() {
 
     // The next prompt needs a line too.
     let text = shown.expect_err("help is an error").to_string();
-    assert!(text.lines().count() < 24 && text.lines().all(|line| line.len() <= 80), "{text}");
+    assert!(text.lines().count() < 24, "{text}");
+    assert!(text.lines().all(|line| line.len() <= 80), "{text}");
     assert_in_order(&text, &["<COMMAND>", "--retries", "--help"]);
 }
 

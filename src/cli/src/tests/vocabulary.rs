@@ -87,7 +87,8 @@ fn list_verbs_every_noun_has_the_same_names() {
         let verbs: Vec<&str> =
             noun.get_subcommands().filter(|verb| !verb.is_hide_set()).map(Command::get_name).collect();
         let has_synonym = ["add", "remove", "forget", "get", "update"].iter().any(|synonym| verbs.contains(synonym));
-        assert!(verbs.contains(&"show") && !has_synonym, "{noun}: {verbs:?}");
+        assert!(verbs.contains(&"show"), "{noun}: {verbs:?}");
+        assert!(!has_synonym, "{noun}: {verbs:?}");
         assert!(!verbs.contains(&"create") || verbs.contains(&"delete"), "{noun}: {verbs:?}");
     }
 }

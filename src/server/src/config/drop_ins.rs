@@ -75,13 +75,13 @@ mod tests {
         let path = directory.path().join("node.toml");
         let main =
             "id = 1\ndata_dir = \"d\"\napi = \"a:1\"\npeer = \"a:2\"\nshell = \"/bin/sh\"\n[raft]\nprofile = \"wan\"\n";
-        fs::write(&path, main).expect("written");
+        fs::write(&path, main).unwrap();
         let load = |typed: Overrides| Config::load(&path, typed);
         assert_eq!(load(Overrides::default()).expect("there need be none").feature_level_max, None);
 
         let drop_ins = directory.path().join("node.toml.d");
-        fs::create_dir(&drop_ins).expect("created");
-        let write = |name: &str, text: &str| fs::write(drop_ins.join(name), text).expect("written");
+        fs::create_dir(&drop_ins).unwrap();
+        let write = |name: &str, text: &str| fs::write(drop_ins.join(name), text).unwrap();
         write("10.toml", "feature_level_max = 2\nshell = \"/bin/dash\"\n[raft]\nheartbeat_ms = 300\n");
         write("20.toml", "feature_level_max = 3\n");
         write("25.conf", "[commands]\nuser = \"nobody\"\n");
@@ -89,7 +89,7 @@ mod tests {
             write(ignored_name, "nonsense");
         }
 
-        let config = load(Overrides::default()).expect("valid");
+        let config = load(Overrides::default()).unwrap();
         assert_eq!(config.feature_level_max.map(|level| level.0), Some(3));
         assert_eq!(config.shell, crate::config::Shell::Path("/bin/dash".into()));
         assert_eq!(config.timing.heartbeat_ms, 300);
@@ -98,11 +98,12 @@ mod tests {
         assert_eq!(config.without_effect.len(), 0);
 
         write("60.toml.txt", "nonsense");
-        let warnings = load(Overrides::default()).expect("valid").without_effect;
-        assert!(warnings.len() == 1 && warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");
+        let warnings = load(Overrides::default()).unwrap().without_effect;
+        assert_eq!(warnings.len(), 1, "{warnings:?}");
+        assert!(warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");
 
         let variable = Overrides { feature_level_max: Some(9), ..Overrides::default() };
-        assert_eq!(load(variable).expect("valid").feature_level_max.map(|level| level.0), Some(9));
+        assert_eq!(load(variable).unwrap().feature_level_max.map(|level| level.0), Some(9));
 
         let refused = || load(Overrides::default()).expect_err("refused").to_string();
         write("20.toml", "feature_level_max = 0\n");

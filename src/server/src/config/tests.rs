@@ -39,7 +39,7 @@ fn check_refused(chunk: &str, by: &str, sentence: &str) {
 fn load_shipped_files_gives_three_nodes() {
     for id in 1..=3 {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../cluster-config/node{id}.toml"));
-        let config = Config::load(&path, Overrides::default()).expect("valid");
+        let config = Config::load(&path, Overrides::default()).unwrap();
         assert_eq!(config.id, id);
         assert_eq!(config.members.len(), 3);
         assert_eq!(config.data_dir, PathBuf::from(format!("data/node{id}")));
@@ -51,7 +51,7 @@ fn load_shipped_files_gives_three_nodes() {
 
 #[test]
 fn load_with_defaults_uses_lan_timeouts_and_idle_pool() {
-    let config = load(FILE).expect("valid");
+    let config = load(FILE).unwrap();
     assert_eq!(config.timing, PROFILES[0].1);
     assert!(!config.pool.active);
     assert_eq!(config.pool.size, 0);
@@ -100,7 +100,7 @@ fn load_without_own_member_suggests_both_fixes() {
 #[test]
 fn load_without_members_waits_to_be_added() {
     let text = "id = 4\ndata_dir = \"d\"\napi = \"127.0.0.1:7404\"\npeer = \"127.0.0.1:7504\"\n";
-    let config = load(text).expect("valid");
+    let config = load(text).unwrap();
     assert!(config.members.is_empty());
 }
 
@@ -162,7 +162,7 @@ fn load_own_entry_that_differs_is_rejected_until_advertised() {
     );
     let text = FILE.replacen("127.0.0.1:7401", "0.0.0.0:7401", 1);
     let overrides = Overrides { advertise_api: Some("127.0.0.1:7401".into()), ..Overrides::default() };
-    let config = parse(&text, overrides).expect("valid");
+    let config = parse(&text, overrides).unwrap();
     assert_eq!(config.listen.api.as_str(), "0.0.0.0:7401");
     assert_eq!(config.advertise.api.as_str(), "127.0.0.1:7401");
 }
@@ -176,7 +176,7 @@ fn load_unreachable_advertised_address_is_rejected() {
 #[test]
 fn load_invalid_timeouts_is_rejected() {
     let with = |raft: &str| load(&format!("{FILE}\n[raft]\n{raft}\n"));
-    assert_eq!(with("profile = \"wan\"").expect("valid").pool.timeout_ms, 5_000);
+    assert_eq!(with("profile = \"wan\"").unwrap().pool.timeout_ms, 5_000);
     assert_eq!(with("profile = \"moon\""), Err(ConfigError::UnknownProfile { name: "moon".into() }));
     assert!(matches!(with("election_min_ms = 150"), Err(ConfigError::BadTiming { .. })));
     assert!(matches!(with("election_max_ms = 200"), Err(ConfigError::BadTiming { .. })));
@@ -200,7 +200,7 @@ fn load_invalid_pool_is_rejected() {
 #[test]
 fn load_names_include_address_hosts() {
     let text = FILE.replacen("id = 1", "id = 1\nnames = [\"jobs.example\"]", 1);
-    let config = load(&text).expect("valid");
+    let config = load(&text).unwrap();
     assert_eq!(config.names.iter().map(String::as_str).collect::<Vec<_>>(), ["127.0.0.1", "jobs.example"]);
 }
 
@@ -209,6 +209,7 @@ fn load_bad_shell_and_log_are_rejected() {
     let with = |overrides| parse(FILE, overrides);
     let shell = Overrides { shell: Some("zsh".into()), ..Overrides::default() };
     assert!(matches!(with(shell), Err(ConfigError::BadShell { .. })));
+
     let level = |text: &str| {
         with(Overrides { log: RawLogging { level: Some(text.into()), format: None }, ..Overrides::default() })
     };
@@ -218,6 +219,7 @@ fn load_bad_shell_and_log_are_rejected() {
     for good in ["debug", "off", "WARN", "info,raftq::raft=debug"] {
         assert!(level(good).is_ok(), "{good}");
     }
+
     let format = Overrides { log: RawLogging { level: None, format: Some("xml".into()) }, ..Overrides::default() };
     assert!(matches!(with(format), Err(ConfigError::BadLogFormat { .. })));
 }
@@ -229,16 +231,16 @@ fn override_flag_beats_variable_beats_file() {
         "RAFTQ_LOG_FORMAT" => Some("json".into()),
         _ => None,
     })
-    .expect("valid");
+    .unwrap();
     let flags = Overrides { data_dir: Some("from/flag".into()), ..Overrides::default() };
-    let config = parse(FILE, flags.or(variables)).expect("valid");
+    let config = parse(FILE, flags.or(variables)).unwrap();
     assert_eq!(config.data_dir, PathBuf::from("from/flag"));
     assert_eq!(config.log.format, LogFormat::Json);
 }
 
 #[test]
 fn override_variable_exists_for_every_key() {
-    let before = load(FILE).expect("valid");
+    let before = load(FILE).unwrap();
 
     for (name, value) in [
         ("RAFTQ_NODE_ID", "2"),
@@ -262,13 +264,13 @@ fn override_variable_exists_for_every_key() {
         ("RAFTQ_LOG_FORMAT", "json"),
         ("RAFTQ_INIT_IF_NEW", "yes"),
     ] {
-        let variables = Overrides::from_variables(&|variable| (variable == name).then(|| value.into())).expect("valid");
+        let variables = Overrides::from_variables(&|variable| (variable == name).then(|| value.into())).unwrap();
         let file = if name == "RAFTQ_NODE_ID" {
             FILE.replace("api = \"127.0.0.1:7401\"\npeer = \"127.0.0.1:7501\"\n\n", "")
         } else {
             FILE.into()
         };
-        assert_ne!(parse(&file, variables).expect("valid"), before, "{name} changes nothing");
+        assert_ne!(parse(&file, variables).unwrap(), before, "{name} changes nothing");
     }
 }
 
@@ -276,10 +278,12 @@ fn override_variable_exists_for_every_key() {
 fn override_of_pool_applies_per_key() {
     let file = format!("{FILE}\n[pool]\nsize = 2\nqueues = [\"a\"]\n");
     let flags = Overrides { pool: RawPool { size: Some(3), ..RawPool::default() }, ..Overrides::default() };
-    let config = parse(&file, flags).expect("valid");
+
+    let config = parse(&file, flags).unwrap();
     assert_eq!(config.pool.size, 3);
     assert!(config.pool.active);
     assert_eq!(config.pool.queues, vec!["a".to_owned()]);
+
     let flags =
         Overrides { pool: RawPool { queues: Some(vec!["-x".into()]), ..RawPool::default() }, ..Overrides::default() };
     assert!(matches!(parse(&file, flags), Err(ConfigError::BadQueue { .. })));
@@ -309,10 +313,12 @@ fn load_expands_home_directory_in_paths() {
     let home = std::env::home_dir().expect("the user who runs the tests has a home directory");
     let text = FILE.replace("data/node1", "~/raftq-of-nobody");
     let text = text.replace("id = 1\ndata", "id = 1\nshell = \"$HOME/bin/sh\"\nscratch_dir = \"${HOME}/s\"\ndata");
-    let config = load(&text).expect("valid");
+
+    let config = load(&text).unwrap();
     assert_eq!(config.data_dir, home.join("raftq-of-nobody"));
     assert_eq!(config.scratch_dir, home.join("s"));
     assert_eq!(config.shell, Shell::Path(home.join("bin/sh")));
+
     check_refused(
         "data/node1",
         "~bob/raftq",
@@ -322,7 +328,8 @@ fn load_expands_home_directory_in_paths() {
 
 #[test]
 fn non_loopback_addresses_are_detected() {
-    let outside = |text: &str| load(text).expect("valid").external_address().map(ToString::to_string);
+    let outside = |text: &str| load(text).unwrap().external_address().map(ToString::to_string);
+
     assert_eq!(outside(FILE), None);
     for host in ["localhost", "[::1]", "127.9.9.9", "n1.localhost"] {
         assert_eq!(outside(&FILE.replace("127.0.0.1", host)), None, "{host}");
@@ -331,6 +338,7 @@ fn non_loopback_addresses_are_detected() {
         let other = FILE.replacen("127.0.0.1:7502", &format!("{host}:7502"), 1);
         assert_eq!(outside(&other).as_deref(), Some(&*format!("{host}:7502")), "{host}");
     }
+
     let alone = |keys: &str| format!("id = 1\ndata_dir = \"d\"\npeer = \"127.0.0.1:7501\"\n{keys}");
     let listens = alone("api = \"0.0.0.0:7401\"\nadvertise_api = \"127.0.0.1:7401\"");
     assert_eq!(outside(&listens).as_deref(), Some("0.0.0.0:7401"), "everybody reaches what it listens on");
@@ -340,12 +348,12 @@ fn non_loopback_addresses_are_detected() {
 fn tls_section_specifies_files_for_both_ports() {
     let tls =
         |section: &str| load(&format!("{FILE}\n[tls]\n{section}")).map(|config| config.tls.expect("TLS is configured"));
-    let certs = tls("dir = \"/c\"\napi_mode = \"optional\"").expect("valid");
+    let certs = tls("dir = \"/c\"\napi_mode = \"optional\"").unwrap();
     assert_eq!(certs.api.mode, PortTlsMode::Optional);
     assert_eq!(certs.peer.mode, PortTlsMode::Require);
     assert_eq!(certs.peer.files, PortFiles::in_directory(Path::new("/c"), "peer"));
 
-    let own = tls("dir = \"/c\"\napi = { certificate = \"/a.pem\", key = \"/a.key\" }").expect("valid");
+    let own = tls("dir = \"/c\"\napi = { certificate = \"/a.pem\", key = \"/a.key\" }").unwrap();
     assert_eq!(own.api.files.ca, None);
     assert_eq!(own.peer.files.ca, Some("/c/peer-ca.pem".into()));
     let peer = "peer = { certificate = \"/p.pem\", key = \"/p.key\", ca = \"/ca.pem\" }";
@@ -361,13 +369,13 @@ fn tls_section_specifies_files_for_both_ports() {
         let refused = tls(section).expect_err(section).to_string();
         assert!(refused.contains(says), "{refused}");
     }
-    assert_eq!(load(FILE).expect("valid").tls, None);
+    assert_eq!(load(FILE).unwrap().tls, None);
 }
 
 #[test]
 fn load_pool_resources_accepts_lists_and_rejects_invalid_values() {
     let with = |pool: &str| load(&format!("{FILE}\n[pool]\n{pool}\n"));
-    assert_eq!(with("gpus = [0, 1]").expect("valid"), with("gpus = \"0,1\"").expect("valid"));
+    assert_eq!(with("gpus = [0, 1]").unwrap(), with("gpus = \"0,1\"").unwrap());
     assert_eq!(with("gpus = []"), with(""));
     for (setting, expected) in [
         ("gpus = \"all\"", "invalid pool.gpus 'all': expected auto"),

@@ -468,7 +468,7 @@ mod tests {
             None,
             "another cluster is formed here"
         );
-        std::fs::write(data.path().join("history.json"), "{").expect("written");
+        std::fs::write(data.path().join("history.json"), "{").unwrap();
         assert!(
             History::open(data.path(), 60_000).range(HistoryRange::Hour).at.is_empty(),
             "a damaged file is no obstacle"

@@ -137,11 +137,14 @@ mod tests {
         let metrics = HttpMetrics::default();
         metrics.record("/v1/jobs", 200, Duration::from_micros(300));
         metrics.record("/v1/jobs", 200, Duration::from_micros(700));
+
         let mut text = PrometheusWriter::default();
         metrics.write(&mut text);
         let text = text.into_string();
+
         assert!(text.contains("raftq_http_requests_total{route=\"/v1/jobs\",status=\"200\"} 2\n"), "{text}");
-        assert!(text.contains("le=\"0.0005\"} 1\n") && text.contains("le=\"0.001\"} 2\n"), "{text}");
+        assert!(text.contains("le=\"0.0005\"} 1\n"), "{text}");
+        assert!(text.contains("le=\"0.001\"} 2\n"), "{text}");
     }
 
     #[test]
@@ -149,9 +152,11 @@ mod tests {
         let metrics = HttpMetrics::default();
         metrics.record("/v1/jobs", 200, Duration::from_micros(300));
         metrics.record(route_label("/v1/jobs"), 200, Duration::from_secs(60));
+
         let mut text = PrometheusWriter::default();
         metrics.write(&mut text);
         let text = text.into_string();
+
         assert!(text.contains("raftq_http_requests_total{route=\"/v1/jobs\",status=\"200\"} 2\n"), "{text}");
         assert!(text.contains("raftq_http_request_seconds_sum{route=\"/v1/jobs\",status=\"200\"} 60.0003\n"), "{text}");
         assert!(text.contains("raftq_submission_seconds_count{status=\"200\"} 1\n"), "{text}");

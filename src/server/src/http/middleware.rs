@@ -368,8 +368,10 @@ mod tests {
             fast_route(&request).is_some()
         };
         for path in FastRoute::ALL.map(|fast_route| fast_route.route().path) {
-            assert!(is_hot(Method::POST, path) && is_hot(Method::POST, &format!("{path}?a=b")), "{path}");
-            assert!(!is_hot(Method::GET, path) && !is_hot(Method::POST, &format!("{path}/")), "{path}");
+            assert!(is_hot(Method::POST, path), "{path}");
+            assert!(is_hot(Method::POST, &format!("{path}?a=b")), "{path}");
+            assert!(!is_hot(Method::GET, path), "{path}");
+            assert!(!is_hot(Method::POST, &format!("{path}/")), "{path}");
         }
     }
 }

@@ -217,6 +217,7 @@ mod tests {
     fn plan_starts_after_now_and_after_consumed_occurrences() {
         let new = hourly(Missed::Once, NextSlot::Unplanned);
         check(&new, HOUR + 1, None, 2 * HOUR);
+
         let outcome = raftq_types::schedule::SlotOutcome::Missed;
         let last = raftq_types::schedule::Taken { slot: WallMs(5 * HOUR), at: WallMs(5 * HOUR), outcome };
         let taken = Schedule { last: Some(last), ..new };
@@ -252,12 +253,16 @@ mod tests {
         let clock = Clock::manual(HOUR);
         let mut review = ScheduleReview::default();
         let schedules = Schedules::default();
+
         review.detect_clock_jump(&clock);
         assert!(review.after.is_some());
-        assert!(review.next_chunk(&schedules, WallMs(HOUR)).is_empty() && review.after.is_none());
+        assert!(review.next_chunk(&schedules, WallMs(HOUR)).is_empty());
+        assert!(review.after.is_none());
+
         clock.advance_ms(5 * HOUR);
         review.detect_clock_jump(&clock);
         assert!(review.after.is_none(), "time passed, and nothing else");
+
         review.detect_clock_jump(&Clock::manual(2 * HOUR));
         assert!(review.after.is_some());
     }

@@ -154,13 +154,16 @@ mod tests {
         (4..=GC_THRESHOLD).for_each(|number| make(&queue, number, "valid", None));
         remove_stale_tokens(&queue).await;
         assert!(!exists(0), "there is one too many, and it ended first");
-        assert!(exists(1) && exists(2));
+        assert!(exists(1));
+        assert!(exists(2));
 
         (GC_THRESHOLD + 1..GC_THRESHOLD + 4).for_each(|number| make(&queue, number, "valid", None));
         remove_stale_tokens(&queue).await;
-        assert!(!exists(1) && exists(2), "the last one says what the jobs of its user may do");
+        assert!(!exists(1), "the last one says what the jobs of its user may do");
+        assert!(exists(2), "the last one says what the jobs of its user may do");
         assert!(exists(3), "it says the same for people without tokens");
-        assert!(exists(4) && exists(GC_THRESHOLD + 3), "valid tokens stay");
+        assert!(exists(4), "valid tokens stay");
+        assert!(exists(GC_THRESHOLD + 3), "valid tokens stay");
 
         for number in [2, 4] {
             queue.apply(Command::Token(TokenChange::Revoke { id: id(number) }));

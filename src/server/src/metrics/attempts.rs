@@ -93,10 +93,13 @@ mod tests {
         let queues = [Some("ours"), Some("secret"), None];
         let keys = queues.map(|queue| SeriesKey { queue: queue.map(Into::into), name: None });
         let series = keys.map(|key| (key, SeriesCounters::default())).into();
+
         let mut text = PrometheusWriter::default();
         write_attempts(&series, Some(&reader_scope("o*")), &mut text);
         let text = text.into_string();
+
         assert!(text.contains("raftq_attempts_total{queue=\"ours\",name=\"\",outcome=\"failed\"} 0\n"), "{text}");
-        assert!(!text.contains("secret") && !text.contains(OTHER), "{text}");
+        assert!(!text.contains("secret"), "{text}");
+        assert!(!text.contains(OTHER), "{text}");
     }
 }

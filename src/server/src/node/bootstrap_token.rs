@@ -52,13 +52,15 @@ mod tests {
         let directory = tempfile::TempDir::new().expect("a directory");
         let path = directory.path().join("token");
         let secret = Secret::draw();
+
         for (text, is_token) in [(secret.reveal(), true), ("raftq_abc", false)] {
-            std::fs::write(&path, text).expect("written");
+            std::fs::write(&path, text).unwrap();
             let read = read(&path);
             assert_eq!(read.is_ok(), is_token, "{read:?}");
             let detail = read.err().unwrap_or_else(|| path.display().to_string());
             assert!(detail.contains(&path.display().to_string()), "{detail}");
         }
+
         assert!(read(&directory.path().join("none")).is_err());
     }
 }

@@ -486,7 +486,7 @@ mod tests {
     fn commands_use_tls_while_api_does() {
         let place = Certificates::new(&[1], now());
         let settings = |mode| place.settings(1, mode);
-        let (ports, mut reloader) = CertReloader::open(settings(PortTlsMode::Off), 1, now()).expect("valid");
+        let (ports, mut reloader) = CertReloader::open(settings(PortTlsMode::Off), 1, now()).unwrap();
         let servers = ["a:1".to_owned(), "b:2".to_owned()];
         let access = || command_access(&servers, &ports.api);
         assert_eq!(access(), ClusterAccess { servers: "a:1,b:2".to_owned(), ca: None });

@@ -68,11 +68,14 @@ mod tests {
     fn second_lock_is_rejected_until_release() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
-        let first = DataDirLock::acquire(&path).expect("free");
-        let mode = path.metadata().expect("created").permissions().mode();
+
+        let first = DataDirLock::acquire(&path).unwrap();
+        let mode = path.metadata().unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o700, "nobody else can look into it");
+
         let error = DataDirLock::acquire(&path).err().expect("in use");
         assert!(matches!(error, ServerError::DataDirInUse { .. }), "{error}");
+
         drop(first);
         DataDirLock::acquire(&path).expect("free again");
     }
@@ -81,8 +84,8 @@ mod tests {
     #[test]
     fn lock_is_rejected_while_only_file_is_locked() {
         let directory = tempfile::tempdir().expect("a directory");
-        let file = File::create(directory.path().join(FILE)).expect("created");
-        let _theirs = Flock::lock(file, FlockArg::LockExclusive).expect("free");
+        let file = File::create(directory.path().join(FILE)).unwrap();
+        let _theirs = Flock::lock(file, FlockArg::LockExclusive).unwrap();
         let error = DataDirLock::acquire(directory.path()).err().expect("in use");
         assert!(matches!(error, ServerError::DataDirInUse { .. }), "{error}");
     }

@@ -102,10 +102,10 @@ mod tests {
     #[test]
     fn open_with_port_in_use_reports_port_and_hint() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = taken.local_addr().expect("bound").to_string();
+        let address = taken.local_addr().unwrap().to_string();
         let listen =
             Addresses { api: "127.0.0.1:0".parse().expect("an address"), peer: address.parse().expect("an address") };
-        let error = Listeners::open(&listen).err().expect("refused");
+        let error = Listeners::open(&listen).err().unwrap();
         assert_eq!(
             error.to_string(),
             format!(
@@ -121,23 +121,26 @@ mod tests {
     fn unavailable_address_exits_with_retryable_code() {
         let address = |text: &str| text.parse().expect("an address");
         let listen = Addresses { api: address("192.0.2.1:7401"), peer: address("127.0.0.1:0") };
-        let error = Listeners::open(&listen).err().expect("refused");
+        let error = Listeners::open(&listen).err().unwrap();
         assert!(error.to_string().contains("does not belong to this machine"), "{error}");
         assert_eq!(error.exit_code(), 1);
     }
 
     #[test]
     fn localhost_binds_both_addresses() {
-        let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").port();
-        let found = resolve_addresses(&format!("localhost:{free}").parse().expect("an address")).expect("found");
+        let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().unwrap().port();
+
+        let found = resolve_addresses(&format!("localhost:{free}").parse().expect("an address")).unwrap();
         assert!(found.contains(&(Ipv4Addr::LOCALHOST, free).into()), "{found:?}");
         assert!(found.contains(&(Ipv6Addr::LOCALHOST, free).into()), "{found:?}");
+
         let listen = Addresses {
             api: format!("localhost:{free}").parse().expect("an address"),
             peer: "127.0.0.1:0".parse().expect("an address"),
         };
-        let listeners = Listeners::open(&listen).expect("free");
-        std::net::TcpStream::connect(("127.0.0.1", free)).expect("reached");
-        assert!(!listeners.api.is_empty() && listeners.peer.len() == 1);
+        let listeners = Listeners::open(&listen).unwrap();
+        std::net::TcpStream::connect(("127.0.0.1", free)).unwrap();
+        assert!(!listeners.api.is_empty());
+        assert_eq!(listeners.peer.len(), 1);
     }
 }

@@ -152,8 +152,7 @@ mod tests {
                 tracing::error!(target: "openraft::raft::raft_inner", "failed to receive");
                 tracing::error!("the disk failed");
             });
-            let lines =
-                String::from_utf8(lines.0.lock().expect("no holder of this lock panics").clone()).expect("text");
+            let lines = String::from_utf8(lines.0.lock().expect("no holder of this lock panics").clone()).unwrap();
             assert_eq!(lines.contains("failed to receive"), heard, "{lines}");
             assert!(lines.contains("the disk failed"), "{lines}");
         }

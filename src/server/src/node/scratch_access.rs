@@ -46,10 +46,10 @@ mod tests {
     fn only_scratch_directory_is_accessible() {
         let data = tempfile::tempdir().expect("a directory");
         let path = |name: &str| data.path().join(name);
-        fs::create_dir(path("scratch")).expect("created");
-        fs::write(path("key"), "secret").expect("written");
-        fs::set_permissions(path("key"), Permissions::from_mode(0o644)).expect("set");
-        fs::set_permissions(data.path(), Permissions::from_mode(0o700)).expect("set");
+        fs::create_dir(path("scratch")).unwrap();
+        fs::write(path("key"), "secret").unwrap();
+        fs::set_permissions(path("key"), Permissions::from_mode(0o644)).unwrap();
+        fs::set_permissions(data.path(), Permissions::from_mode(0o700)).unwrap();
         let mode = |path: &Path| fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
 
         allow_traversal(data.path(), Path::new("/elsewhere"));

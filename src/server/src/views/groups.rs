@@ -153,7 +153,9 @@ mod tests {
         queue.submit(json!({ "kind": "x", "queue": "build", "groups": ["both"] }));
         queue.submit(json!({ "kind": "x", "queue": "prod", "groups": ["both", "secret"] }));
         let scope = reader_scope("build");
+
         let page = reader(Some(&scope)).list(&queue, &GroupFilter { limit: 1, ..GroupFilter::default() });
+
         assert_eq!(&*page.groups[0].name, "both");
         assert_eq!(page.groups[0].total, 1);
         assert_eq!(page.next, None);

@@ -353,6 +353,7 @@ mod tests {
         events.add(&batch(4, 1..3));
         events.add(&batch(5, 3..6));
         events.add(&batch(7, 6..7));
+
         assert_eq!(jobs(&events, (4, u32::MAX)), Ok(vec![3, 4, 5, 6]));
         assert_eq!(jobs(&events, (5, 1)), Ok(vec![5, 6]));
         assert_eq!(jobs(&events, (9, 0)), Ok(vec![]));
@@ -365,9 +366,11 @@ mod tests {
         events.set_floor(0);
         events.add(&batch(1, 1..2));
         assert_eq!(jobs(&events, (0, 0)), Ok(vec![1]));
+
         events.add(&AppliedBatch { index: 50, entries: Vec::new(), skipped: true });
         assert_eq!(jobs(&events, (1, 0)), Err(PositionTooOld { oldest: (50, u32::MAX) }));
         assert_eq!(jobs(&events, (50, u32::MAX)), Ok(vec![]));
+
         events.record_gap();
         events.add(&batch(60, 1..2));
         assert_eq!(jobs(&events, (50, u32::MAX)), Err(PositionTooOld { oldest: (60, u32::MAX) }));

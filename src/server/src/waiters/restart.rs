@@ -91,6 +91,7 @@ mod tests {
     #[tokio::test]
     async fn resume_after_a_restart_skips_only_entries_without_events() {
         let directory = tempfile::tempdir().expect("a directory");
+
         for (loaded, expected) in [(9, 7), (8, 7), (6, 6), (10, 10)] {
             let (sender, batches) = broadcast::channel(8);
             for index in 6..=9 {

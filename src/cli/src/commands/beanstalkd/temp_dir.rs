@@ -103,8 +103,10 @@ mod tests {
                 assert!(own.path.exists());
             }
         };
+
         std::thread::scope(|scope| (0..4).for_each(|_| _ = scope.spawn(start)));
-        assert_eq!(fs::read_dir(parent.path()).expect("readable").count(), 0);
+
+        assert_eq!(fs::read_dir(parent.path()).unwrap().count(), 0);
     }
 
     #[test]

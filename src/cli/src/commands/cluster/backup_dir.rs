@@ -205,7 +205,7 @@ mod tests {
     }
 
     fn names(directory: &BackupDir) -> Vec<String> {
-        let mut names = directory.file_names().expect("readable");
+        let mut names = directory.file_names().unwrap();
         names.sort();
         names
     }
@@ -225,6 +225,7 @@ mod tests {
             let retained = &backups - &RetentionPolicy { hourly, daily }.expired_backups(&backups);
             times.iter().map(|time| if retained.contains(&at(time)) { 'k' } else { '-' }).collect::<String>()
         };
+
         assert_eq!(pattern(2, 0), "---k-k");
         assert_eq!(pattern(0, 2), "--k--k");
         assert_eq!(pattern(2, 9), "k-kk-k");
@@ -244,22 +245,18 @@ mod tests {
             "x.partial",
         ];
         for name in others.iter().chain([&old, &"raftq-2026-12-02T000000Z.raftq.partial"]) {
-            fs::write(root.path().join(name), "").expect("written");
+            fs::write(root.path().join(name), "").unwrap();
         }
-        fs::create_dir(root.path().join("raftq-2026-12-01T000001Z.raftq")).expect("created");
+        fs::create_dir(root.path().join("raftq-2026-12-01T000001Z.raftq")).unwrap();
 
         let mut directory = directory(root.path(), 1, 0, "2026-12-23T20:00:00");
-        directory.delete_abandoned().expect("deletes");
-        assert_eq!(
-            directory.prune_before_backup().expect("deletes"),
-            Vec::<String>::new(),
-            "there is no newer one yet"
-        );
+        directory.delete_abandoned().unwrap();
+        assert_eq!(directory.prune_before_backup().unwrap(), Vec::<String>::new(), "there is no newer one yet");
 
-        let next = directory.begin().expect("begins");
-        directory.delete_abandoned().expect("deletes");
+        let next = directory.begin().unwrap();
+        directory.delete_abandoned().unwrap();
         fs::rename(&next.partial, &next.destination).expect("it is still there");
-        assert_eq!(directory.prune().expect("deletes"), [old]);
+        assert_eq!(directory.prune().unwrap(), [old]);
 
         let mut remaining = [&others[..], &["raftq-2026-12-23T200000Z.raftq"]].concat();
         remaining.sort_unstable();
@@ -270,11 +267,11 @@ mod tests {
     fn backups_in_same_second_get_unique_names() {
         let place = tempfile::tempdir().expect("a directory");
         let mut directory = directory(place.path(), 1, 0, "2026-12-23T23:59:59");
-        let first = directory.begin().expect("begins");
-        let second = directory.begin().expect("begins");
-        fs::rename(&first.partial, &first.destination).expect("renamed");
+        let first = directory.begin().unwrap();
+        let second = directory.begin().unwrap();
+        fs::rename(&first.partial, &first.destination).unwrap();
         assert!(second.destination.ends_with("raftq-2026-12-24T000000Z.raftq"), "{}", second.destination.display());
-        assert!(directory.begin().expect("begins").destination.ends_with("raftq-2026-12-24T000001Z.raftq"));
+        assert!(directory.begin().unwrap().destination.ends_with("raftq-2026-12-24T000001Z.raftq"));
     }
 
     #[test]
@@ -289,10 +286,10 @@ mod tests {
     fn oversized_backup_deletes_nothing() {
         let place = tempfile::tempdir().expect("a directory");
         for name in ["raftq-2026-12-01T000000Z.raftq", "raftq-2026-12-01T010000Z.raftq"] {
-            fs::write(place.path().join(name), "old").expect("written");
+            fs::write(place.path().join(name), "old").unwrap();
         }
         let directory = directory(place.path(), 48, 30, "2026-12-23T20:00:00");
-        assert!(directory.free_space(1 << 60).expect("readable").is_err_and(|shortfall| shortfall > 1 << 59));
+        assert!(directory.free_space(1 << 60).unwrap().is_err_and(|shortfall| shortfall > 1 << 59));
         assert_eq!(names(&directory).len(), 2);
     }
 }

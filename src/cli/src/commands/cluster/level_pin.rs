@@ -32,6 +32,7 @@ mod tests {
             let hold = json!({ "max": max, "nodes": [2, 3], "possible": possible });
             describe(json!({ "feature_level": in_force, "feature_level_hold": hold })).expect("somebody holds it")
         };
+
         assert_eq!(summary(3, 3, Some(4)), "at 3 by node 2, node 3; level 4 is possible");
         assert_eq!(summary(3, 3, Some(3)), "at 3 by node 2, node 3");
         assert_eq!(summary(3, 4, None), "at 4 by node 2, node 3");

@@ -197,7 +197,8 @@ mod tests {
             ..Default::default()
         });
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
-        assert!(text.contains("the limit allows the next start at ") && text.ends_with("(in 5 h)\n"), "{text}");
+        assert!(text.contains("the limit allows the next start at "), "{text}");
+        assert!(text.ends_with("(in 5 h)\n"), "{text}");
     }
 
     #[test]
@@ -209,9 +210,7 @@ mod tests {
             ..Default::default()
         });
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
-        assert!(
-            text.starts_with("Job 17 is waiting\n  delayed\n  starts at ") && text.ends_with("(in 5 h)\n"),
-            "{text}"
-        );
+        assert!(text.starts_with("Job 17 is waiting\n  delayed\n  starts at "), "{text}");
+        assert!(text.ends_with("(in 5 h)\n"), "{text}");
     }
 }

@@ -365,7 +365,9 @@ mod tests {
     fn color_applies_to_states_but_not_users() {
         let render_context = RenderContext { width: 80, color: true, now: NOW };
         let drawn = render_table(&jobs(), &Layout::new(None), render_context);
-        assert!(drawn.contains("\x1b[31mfailed\x1b[0m") && drawn.contains("\x1b[32msucceeded\x1b[0m"), "{drawn}");
-        assert!(!drawn.contains("\x1b[31mred") && !drawn.contains("\x1b[2J"), "{drawn}");
+        assert!(drawn.contains("\x1b[31mfailed\x1b[0m"), "{drawn}");
+        assert!(drawn.contains("\x1b[32msucceeded\x1b[0m"), "{drawn}");
+        assert!(!drawn.contains("\x1b[31mred"), "{drawn}");
+        assert!(!drawn.contains("\x1b[2J"), "{drawn}");
     }
 }

@@ -416,6 +416,7 @@ mod tests {
     fn duplicate_schedule_error_suggests_flag() {
         let refused = ErrorBody::new("conflict", "any text");
         let message = add_replace_hint(ClientError::Refused(refused).into(), "s").to_string();
-        assert!(message.starts_with("cannot add schedule s: ") && message.contains("--replace"), "{message}");
+        assert!(message.starts_with("cannot add schedule s: "), "{message}");
+        assert!(message.contains("--replace"), "{message}");
     }
 }

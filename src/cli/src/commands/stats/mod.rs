@@ -170,7 +170,8 @@ mod tests {
         for states in [json!({}), json!({ "waiting": 0, "running": 0, "failed": 8, "on_hold": 1 })] {
             let stats = json!({ "live": { "buried": 9 }, "aside": 1, "totals": { "submitted": 9 }, "states": states });
             let text = describe(&serde_json::from_value(stats).unwrap()).render(false);
-            assert!(text.contains("8 failed, 1 on hold\n") && text.contains("0 succeeded, 8 failed,"), "{text}");
+            assert!(text.contains("8 failed, 1 on hold\n"), "{text}");
+            assert!(text.contains("0 succeeded, 8 failed,"), "{text}");
         }
     }
 }

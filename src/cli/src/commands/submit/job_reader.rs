@@ -298,7 +298,8 @@ mod tests {
     fn read_command_with_json_options_fails() {
         let text = "post\t'{\"a\": 1}'\nxargs -I{} ls\t{}\nalign a\t{\"memory\": \"1G\"}\n";
         let mut lines = CommandLineReader::new(Box::new(Cursor::new(text)));
-        assert!(lines.next().is_ok() && lines.next().is_ok());
+        assert!(lines.next().is_ok());
+        assert!(lines.next().is_ok());
         assert_eq!(lines.next().map_err(|failed| failed.line), Err(3));
     }
 
@@ -306,11 +307,14 @@ mod tests {
     fn command_lines_are_parsed_with_shell_rules() {
         let text = "\u{feff}sort a\r\n\n# sort b\n  sort c | uniq \\\n  -c\n# no \\\necho '\\\\'\\\\\n";
         let mut lines = CommandLineReader::new(Box::new(Cursor::new(text)));
+
         let mut read = Vec::new();
         while let Some((line, command)) = lines.next().expect("all is text") {
             read.push(format!("{line}:{command}"));
         }
+
         assert_eq!(read, ["1:sort a", "4:  sort c | uniq   -c", "7:echo '\\\\'\\\\"]);
+
         let mut latin = CommandLineReader::new(Box::new(Cursor::new(b"ls\ncat caf\xe9\n")));
         assert!(latin.next().is_ok());
         assert_eq!(latin.next().map_err(|failed| failed.line), Err(2));

@@ -47,7 +47,7 @@ mod tests {
             queue("etl", json!({ "blocked": 1, "delayed": 2 })),
             queue("idle", json!({ "buried": 1 })),
         ]);
-        let queues: Vec<QueueView> = serde_json::from_value(queues).expect("queues");
+        let queues: Vec<QueueView> = serde_json::from_value(queues).unwrap();
         let warnings = waiting_job_warnings(&queues, &["burst", "etl", "idle"].map(str::to_owned));
         assert_eq!(warnings.len(), 2, "{warnings:?}");
         assert!(warnings[0].starts_with("queue burst still has 1 delayed job: "), "{warnings:?}");

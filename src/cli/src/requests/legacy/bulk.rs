@@ -85,12 +85,13 @@ mod tests {
         let codes = |refused: u64| {
             let refusals = json!([{ "id": 2, "code": "finished", "message": "it has ended" }]);
             let counts = json!({ "matched": 3, "changed": 3 - refused, "unchanged": 0, "refused": refused, "refusals": refusals });
-            let counts: BulkAnswer = serde_json::from_value(counts).expect("counts");
+            let counts: BulkAnswer = serde_json::from_value(counts).unwrap();
             let results = results_from_rejections(&[1, 2, 3], &counts);
             results.into_iter().map(|result| result.error.map(|error| error.code.to_string())).collect::<Vec<_>>()
         };
         let refused = Some("finished".to_owned());
         let unknown = Some("outcome_unknown".to_owned());
+
         assert_eq!(codes(1), [None, refused.clone(), None]);
         assert_eq!(codes(2), [unknown.clone(), refused, unknown]);
     }

@@ -71,6 +71,7 @@ mod tests {
             job.ended_at = Some(ended_h * HOUR_MS);
             job
         };
+
         assert_eq!(unsettled_jobs(&[job(1, 1, 2), job(2, 25, 26), job(3, 26, 27)]), [2, 3]);
     }
 }

@@ -80,12 +80,12 @@ mod tests {
             file.intervals.advance(at, at);
             file.intervals.record(&SeriesKey { queue: Some("q".into()), name: None }, Sample::Failed { run_ms: 3 });
         }
-        file.write(data.path()).expect("written");
+        file.write(data.path()).unwrap();
         assert_eq!(ActivityFile::read(data.path()), file);
 
-        let mut bytes = fs::read(data.path().join(FILE)).expect("read");
+        let mut bytes = fs::read(data.path().join(FILE)).unwrap();
         *bytes.last_mut().expect("not empty") ^= 1;
-        fs::write(data.path().join(FILE), bytes).expect("written");
+        fs::write(data.path().join(FILE), bytes).unwrap();
         assert_eq!(ActivityFile::read(data.path()), ActivityFile::default());
     }
 

@@ -113,8 +113,10 @@ mod tests {
     fn get_after_interleaved_names_and_a_rename_returns_each_name() {
         let mut names = JobNames::starting_at(JobId(10));
         let known: [Arc<str>; 2] = ["even".into(), "odd".into()];
+
         (11..20_000).for_each(|job| names.set(JobId(job), &known[job as usize % 2]));
         names.set(JobId(13), &"renamed".into());
+
         let found = [10, 11, 12, 13, 19_999, 90_000].map(|job| name_of(&names, job));
         assert_eq!(found, [None, Some("odd"), Some("even"), Some("renamed"), Some("odd"), None]);
         assert!(!names.covers(JobId(9)));
@@ -125,7 +127,8 @@ mod tests {
     fn set_beyond_the_memory_limit_forgets_the_oldest_jobs() {
         let mut names = JobNames::starting_at(JobId(1));
         (1..=50_000).for_each(|job| names.set(JobId(job), &format!("{job:200}").into()));
-        assert!(names.bytes <= BYTES_MAX && !names.covers(JobId(1)));
+        assert!(names.bytes <= BYTES_MAX);
+        assert!(!names.covers(JobId(1)));
         assert_eq!(name_of(&names, 50_000).map(str::trim), Some("50000"));
     }
 }

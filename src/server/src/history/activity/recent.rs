@@ -189,11 +189,14 @@ mod tests {
         let mut recent = RecentAttempts::default();
         record(&mut recent, attempts(0, 0..1000, false));
         record(&mut recent, attempts(0, 1000..1040, true));
+
         assert_eq!(ratio(&recent, 1_000), None, "a short burst in a busy queue");
         assert_eq!(ratio(&recent, WINDOW_SECONDS * 1000), Some((20, 20)));
         assert_eq!(ratio(&recent, 5 * HOUR_MS), Some((20, 20)));
+
         record(&mut recent, attempts(5 * HOUR_MS, 1000..1001, true));
         assert_eq!(ratio(&recent, 5 * HOUR_MS), Some((20, 20)), "the first retry after a long backoff");
+
         record(&mut recent, attempts(5 * HOUR_MS, 1001..1012, false));
         assert_eq!(ratio(&recent, 5 * HOUR_MS), None);
     }

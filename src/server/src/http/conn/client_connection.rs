@@ -337,12 +337,17 @@ mod tests {
         let limiter = Arc::<AnonymousLimiter>::default();
         let (known, (silent, silent_task)) = (anonymous_client(&limiter), anonymous_client(&limiter));
         known.0.mark_authenticated(None);
+
         let others: Vec<_> = (1..CONNECTIONS_MAX).map(|_| anonymous_client(&limiter)).collect();
         tokio::task::yield_now().await;
         assert!(!silent_task.is_finished(), "there is just room for it");
+
         let _one_more = anonymous_client(&limiter);
-        assert!(silent_task.await.is_err_and(|error| error.is_cancelled()) && silent.is_anonymous());
-        assert!(!known.1.is_finished() && !known.0.is_anonymous());
+        assert!(silent_task.await.is_err_and(|error| error.is_cancelled()));
+        assert!(silent.is_anonymous());
+        assert!(!known.1.is_finished());
+        assert!(!known.0.is_anonymous());
+
         drop(others);
         assert_eq!(limiter.lock().open.len(), 1, "those who go leave no trace");
     }
@@ -354,7 +359,8 @@ mod tests {
         let began = Instant::now();
         asking.slot.as_ref().expect("a stranger").limiter.record_request(1, began + TIMEOUT / 2);
         limiter.close_expired(began + TIMEOUT);
-        assert!(silent.await.is_err() && !other.is_finished());
+        assert!(silent.await.is_err());
+        assert!(!other.is_finished());
     }
 
     #[test]

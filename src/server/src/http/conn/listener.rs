@@ -277,16 +277,16 @@ mod tests {
 
     /// Detects the protocol when the first bytes arrive in two chunks and the first chunk is ambiguous.
     async fn detect_in_chunks(first: &[u8], second: &[u8]) -> DetectedProtocol {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        let mut client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
-        let (stream, _) = listener.accept().await.expect("accepted");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().expect("an address")).await.unwrap();
+        let (stream, _) = listener.accept().await.unwrap();
         let mut protocol = std::pin::pin!(DetectedProtocol::detect(&stream));
-        client.write_all(first).await.expect("written");
-        stream.readable().await.expect("arrived");
+        client.write_all(first).await.unwrap();
+        stream.readable().await.unwrap();
         assert!(futures::poll!(protocol.as_mut()).is_pending());
-        client.write_all(second).await.expect("written");
+        client.write_all(second).await.unwrap();
         drop(client);
-        protocol.await.expect("readable")
+        protocol.await.unwrap()
     }
 
     #[tokio::test]
@@ -299,9 +299,9 @@ mod tests {
 
     #[tokio::test]
     async fn empty_connection_is_not_counted_as_plaintext_client() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
-        drop(TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected"));
-        let (stream, _) = listener.accept().await.expect("accepted");
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        drop(TcpStream::connect(listener.local_addr().expect("an address")).await.unwrap());
+        let (stream, _) = listener.accept().await.unwrap();
         assert_eq!(DetectedProtocol::detect(&stream).await.expect("ended in order"), DetectedProtocol::Closed);
     }
 }

@@ -93,12 +93,14 @@ mod tests {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
         let entries = fs::read_dir(folder).expect("the folder");
         let mut names: Vec<_> =
-            entries.map(|entry| entry.expect("an entry").file_name().into_string().expect("UTF-8")).collect();
+            entries.map(|entry| entry.expect("an entry").file_name().into_string().unwrap()).collect();
         // Type declarations are only for the type checker.
         names.retain(|name| !name.ends_with(".d.ts"));
         names.sort();
+
         let mut served: Vec<_> = FILES.iter().chain([&INDEX]).map(|file| file.name.to_owned()).collect();
         served.sort();
+
         assert_eq!(names, served);
     }
 

@@ -105,7 +105,8 @@ mod tests {
         live_output.put(JobId(1), LeaseId(3), output(&format!("{}end", "ä".repeat(STREAM_BYTES_MAX))));
         assert_eq!(live_output.get(LeaseId(2)), Some(output("old")));
         let tail = live_output.get(LeaseId(3)).unwrap().stdout.text;
-        assert!(tail.ends_with("äend") && tail.len() <= STREAM_BYTES_MAX);
+        assert!(tail.ends_with("äend"));
+        assert!(tail.len() <= STREAM_BYTES_MAX);
     }
 
     #[test]

@@ -163,12 +163,14 @@ mod tests {
         let (source, first) = subscribe(&watchers);
         let (unused, mut readers): (Vec<_>, Vec<_>) = (0..1000).map(|_| subscribe(&watchers)).unzip();
         assert!(unused.iter().all(|source| source.is_closed()));
+
         drop(first);
         source.send(bytes("abc")).expect("the watcher outlives its first reader");
         for reader in &mut readers {
             assert_eq!(reader.next().await, Some(StreamUpdate { offset: 10, content: bytes("abc") }));
         }
         assert_eq!(subscribe(&watchers).1.start, 13);
+
         drop(readers);
         source.closed().await;
         let (source, _reader) = subscribe(&watchers);

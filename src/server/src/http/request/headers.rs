@@ -338,13 +338,16 @@ mod tests {
     #[test]
     fn common_headers_parse() {
         let context = read(&[(KEY, "me/7"), (MIN_INDEX, "c1.42"), (CONSISTENCY, "local"), (FORWARD, "1")]).unwrap();
+
         assert_eq!(context.consistency, Consistency::Local);
         assert_eq!(context.if_not_leader, FollowerPolicy::Forward);
         assert_eq!(context.min_index, Some(IndexToken { cluster: "c1".to_owned(), index: 42 }));
+
         let key = context.idempotency_key(b"{}").unwrap();
         assert_eq!(&*key.name, "me");
         assert_eq!(key.number, 7);
         assert_ne!(key.digest, context.idempotency_key(b"{ }").unwrap().digest);
+
         assert_eq!(read(&[(KEY, "me")]).unwrap().idempotency_key(b"").unwrap().number, 0);
         assert_eq!(read(&[(FORWARD, "1"), (FORWARDED, "2")]).unwrap().if_not_leader, FollowerPolicy::Reject);
     }

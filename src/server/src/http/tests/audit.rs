@@ -39,7 +39,7 @@ impl CapturedLog {
     /// Returns the first record that has all of these fields.
     fn find(&self, fields: &[(&str, &str)]) -> Option<Value> {
         let contents = self.contents();
-        let records: Vec<Value> = contents.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+        let records: Vec<Value> = contents.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
         records.into_iter().find(|record| fields.iter().all(|(name, value)| record["fields"][*name] == *value))
     }
 }

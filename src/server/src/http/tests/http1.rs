@@ -68,7 +68,7 @@ impl TestConnection {
         let status: StatusCode = status.parse().expect("the status is valid");
         let headers: HeaderMap = head.lines().skip(1).filter_map(parse_header).collect();
 
-        let length = headers["content-length"].to_str().expect("ASCII").parse().expect("the length is a number");
+        let length = headers["content-length"].to_str().unwrap().parse().expect("the length is a number");
         let text = self.read_body(length).await;
         TestResponse { request: "raw request".to_owned(), status, headers, text }
     }

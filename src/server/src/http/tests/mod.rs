@@ -135,7 +135,7 @@ impl TestCluster {
                 clock: Clock::with_skew(0),
             };
 
-            let node = Node::open(options).await.expect("opens");
+            let node = Node::open(options).await.unwrap();
             node.serve_peers(peer);
 
             let stop = CancellationToken::new();
@@ -332,5 +332,5 @@ async fn peer_listener() -> TcpListener {
 }
 
 fn address(listener: &TcpListener) -> String {
-    listener.local_addr().expect("bound").to_string()
+    listener.local_addr().unwrap().to_string()
 }

@@ -238,7 +238,7 @@ async fn follow_returns_every_byte_until_attempt_finishes() {
 
     let write_slowly = async {
         for (number, chunk) in text.as_bytes().chunks(100_000).enumerate() {
-            write_file(&cluster, holder, attempt, number as u64 * 100_000, std::str::from_utf8(chunk).expect("ASCII"));
+            write_file(&cluster, holder, attempt, number as u64 * 100_000, std::str::from_utf8(chunk).unwrap());
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         finish(&cluster, attempt, report_with_tail(&text)).await;

@@ -49,7 +49,7 @@ async fn upload_to_node_without_storage_fails_over() {
     let servers = [broken, leader].map(|at| cluster.nodes[at].api.clone());
     let client = raftq_client::Client::new(raftq_client::Options::new(servers.into())).expect("valid addresses");
     let call = raftq_client::Call::put_bytes(path, "text".into(), Instant::now() + TEST_TIMEOUT);
-    let response: Value = client.call(call).await.expect("the other node has room").json().expect("JSON");
+    let response: Value = client.call(call).await.expect("the other node has room").json().unwrap();
     assert_eq!(response, json!({ "next": 4 }));
 
     // The broken node serves the other node's copy.

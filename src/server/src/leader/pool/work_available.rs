@@ -37,10 +37,13 @@ mod tests {
     fn claiming_stops_on_short_grant_and_resumes_on_work_or_capacity() {
         let mut availability = WorkAvailability::default();
         assert!(availability.should_claim(), "at the beginning nobody knows what waits");
+
         availability.record_short_claim(7);
         assert!(!availability.should_claim());
+
         availability.record_work(7);
         assert!(availability.should_claim(), "the job may have come after the claim, in the same entry");
+
         availability.record_short_claim(8);
         availability.record_freed_capacity();
         assert!(availability.should_claim());

@@ -102,13 +102,16 @@ async fn pool_respects_size_and_resizing() {
     let fixture = PoolFixture::new(2);
     let jobs: Vec<JobId> = (0..4).map(|_| fixture.queue.submit_sleep(30.0)).collect();
     fixture.until_running(2).await;
+
     fixture.queue.apply(pool(PoolChange { size: Some(3), ..PoolChange::default() }));
     fixture.until_running(3).await;
+
     fixture.queue.apply(pool(PoolChange { size: Some(1), ..PoolChange::default() }));
     fixture.queue.apply(Command::Cancel { ids: vec![jobs[0]], how: CancelHow::Kill, reason: None });
     fixture.queue.wait_for_status(jobs[0], Status::Canceled).await;
     assert_eq!(fixture.running(), 2, "shrinking lets running ones end");
     assert_eq!(fixture.queue.status(jobs[3]), Status::Queued, "shrinking lets running ones end");
+
     fixture.duties.stop().await;
 }
 
@@ -120,11 +123,14 @@ async fn busy_pool_batches_finish_reports() {
     fixture.until_running(32).await;
     let index = || fixture.queue.with_state(|state, _| state.position().index.0);
     let before = index();
+
     for job in jobs {
         fixture.queue.wait_for_status(job, Status::Success).await;
     }
+
     let entries = index() - before;
     assert!(entries <= 24, "{entries} entries for 32 ends");
+
     fixture.duties.stop().await;
 }
 
@@ -134,14 +140,17 @@ async fn pool_runs_no_commands_as_node_user_when_tokens_are_required() {
     let fixture = PoolFixture::new(2);
     let args = Payload::Args(Json(r#"{"shell": "true"}"#.into()));
     let spec = Spec::of_ops(vec![OpSpec::new(KIND_EXEC, args)]);
+
     fixture.queue.apply(Command::AuthMode(AuthMode::RequireApart));
     fixture.queue.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false });
     let held = fixture.queue.with_state(|state, _| state.counters().last_job);
     let sleeps = fixture.queue.submit_sleep(0.01);
     fixture.queue.wait_for_status(sleeps, Status::Success).await;
     assert_eq!(fixture.queue.status(held), Status::Queued);
+
     fixture.queue.apply(Command::AuthMode(AuthMode::RequireSameUser));
     fixture.queue.wait_for_status(held, Status::Running).await;
+
     fixture.duties.stop().await;
 }
 
@@ -190,13 +199,16 @@ async fn pool_counts_grants_with_lost_response() {
     let needs = Needs { ram_mb: 600, ..Needs::default() };
     let first = fixture.queue.submit_sleep_with(30.0, needs, None);
     fixture.queue.wait_for_status(first, Status::Running).await;
+
     fixture.queue.inject_fault(InjectedFault::ResponseLost);
     let second = fixture.queue.submit_sleep_with(0.0, Needs { ram_mb: 400, ..needs }, None);
     fixture.queue.wait_for_status(second, Status::Success).await;
+
     let third = fixture.queue.submit_sleep_with(30.0, needs, None);
     let last = fixture.queue.submit_sleep(0.0);
     fixture.queue.wait_for_status(last, Status::Success).await;
     assert_eq!(fixture.queue.status(third), Status::Queued);
+
     fixture.duties.stop().await;
 }
 
@@ -236,14 +248,16 @@ async fn pool_of_removed_node_is_deregistered_after_failover() {
     let large = fixture.queue.submit_sleep_with(0.0, Needs { cores_milli: 4_000, ..Needs::default() }, None);
     fixture.queue.remove_member(3);
     poll(|| !known("pool-3"), "its pool goes, too").await;
-    assert!(known("pool-1") && known("pool-2"), "members' pools stay");
+    assert!(known("pool-1"), "members' pools stay");
+    assert!(known("pool-2"), "members' pools stay");
     assert_eq!(fixture.queue.status(large), Status::Queued, "node 2 could hold it");
 
     fixture.queue.set_leader(false);
     fixture.queue.remove_member(2);
     fixture.queue.set_leader(true);
     fixture.queue.wait_for_status(large, Status::Buried).await;
-    assert!(known("pool-1") && !known("pool-2"));
+    assert!(known("pool-1"));
+    assert!(!known("pool-2"));
     fixture.duties.stop().await;
 }
 
@@ -251,12 +265,15 @@ async fn pool_of_removed_node_is_deregistered_after_failover() {
 async fn pool_inactive_runs_nothing_until_active() {
     let fixture = PoolFixture::new(2);
     fixture.queue.wait_for_status(fixture.queue.submit_sleep(0.0), Status::Success).await;
+
     fixture.queue.apply(pool(PoolChange { active: Some(false), ..PoolChange::default() }));
     let job = fixture.queue.submit_sleep(0.0);
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(fixture.queue.status(job), Status::Queued);
+
     fixture.queue.apply(pool(PoolChange { active: Some(true), ..PoolChange::default() }));
     fixture.queue.wait_for_status(job, Status::Success).await;
+
     fixture.duties.stop().await;
 }
 
@@ -275,13 +292,16 @@ async fn claim_with_lost_response_still_runs() {
 async fn slot_with_lost_response_is_filled_once() {
     let fixture = PoolFixture::new(1);
     fixture.queue.wait_for_status(fixture.queue.submit_sleep(0.0), Status::Success).await;
+
     fixture.queue.inject_fault(InjectedFault::ResponseLost);
     let jobs = [0.3, 0.0].map(|seconds| fixture.queue.submit_sleep(seconds));
     for job in jobs {
         fixture.queue.wait_for_status(job, Status::Success).await;
     }
+
     let [first, second] = jobs.map(|job| fixture.queue.job(job));
     assert!(second.ops[0].runs().reserved_at.time() >= first.ended_at.time(), "the second job had no slot until then");
+
     fixture.duties.stop().await;
 }
 
@@ -314,11 +334,14 @@ async fn lost_leadership_stops_commands_and_releases_jobs() {
     let fixture = PoolFixture::new(1);
     let job = fixture.queue.submit_sleep(30.0);
     fixture.queue.wait_for_status(job, Status::Running).await;
+
     fixture.queue.elect_other_node();
     fixture.queue.wait_for_status(job, Status::Queued).await;
+
     let stored = fixture.queue.job(job);
     assert_eq!(stored.ops[0].runs().attempts, 0, "neither an attempt nor a loss");
     assert_eq!(stored.ops[0].runs().lost, 0, "neither an attempt nor a loss");
+
     fixture.duties.stop().await;
 }
 
@@ -351,12 +374,15 @@ async fn claim_with_late_response_is_run_by_same_leader() {
     let fixture = PoolFixture::new(1);
     let first = fixture.queue.submit_sleep(0.1);
     fixture.queue.wait_for_status(first, Status::Running).await;
+
     let job = fixture.queue.submit_sleep_once(0.1);
     fixture.queue.inject_fault(InjectedFault::QuorumLost);
     poll(|| fixture.queue.status(job) == Status::Running, "it is granted").await;
     fixture.queue.set_leader(true);
+
     fixture.queue.wait_for_status(job, Status::Success).await;
     assert_eq!(fixture.queue.job(job).ops[0].runs().attempts, 1);
+
     fixture.duties.stop().await;
 }
 
@@ -365,15 +391,18 @@ async fn claim_granted_after_step_down_is_released_as_never_run() {
     let fixture = PoolFixture::new(1);
     let first = fixture.queue.submit_sleep(0.1);
     fixture.queue.wait_for_status(first, Status::Running).await;
+
     // The pool claims this job in the entry that reports the end of the first one.
     let job = fixture.queue.submit_sleep_once(30.0);
     fixture.queue.inject_fault(InjectedFault::TermLost);
     poll(|| fixture.queue.job(job).ops[0].runs().last.is_some(), "its lease has ended").await;
+
     let stored = fixture.queue.job(job);
     let runs = stored.ops[0].runs();
     assert_eq!(stored.status(), Status::Queued, "what must not run twice never ran");
     assert_eq!(runs.attempts, 0, "what must not run twice never ran");
     assert_eq!(runs.lost, 0, "what must not run twice never ran");
+
     fixture.duties.stop().await;
 }
 
@@ -383,12 +412,15 @@ async fn finish_jobs_waits_for_running_jobs() {
     let first = fixture.queue.submit_sleep(0.3);
     let second = fixture.queue.submit_sleep(0.0);
     fixture.queue.wait_for_status(first, Status::Running).await;
+
     let outcome = fixture.duties.drain_handle().drain(Duration::from_secs(5)).await;
     assert_eq!(outcome.interrupted, []);
     assert_eq!(fixture.queue.status(first), Status::Success);
     assert_eq!(fixture.queue.status(second), Status::Queued);
+
     fixture.duties.drain_handle().resume();
     fixture.queue.wait_for_status(second, Status::Success).await;
+
     fixture.duties.stop().await;
 }
 
@@ -409,9 +441,12 @@ async fn tick_processes_due_deadlines() {
     let wanted = ClaimTarget::Queues(vec!["default".into()]);
     let claim = Claim { lease_ms: Some(100), ..Claim::of("remote", wanted) };
     let job = fixture.queue.submit_sleep(0.0);
+
     fixture.queue.apply(Command::Claim(claim));
     assert_eq!(fixture.queue.status(job), Status::Reserved);
+
     fixture.queue.wait_for_status(job, Status::Queued).await;
+
     fixture.duties.stop().await;
 }
 
@@ -421,15 +456,18 @@ async fn each_occurrence_creates_one_job_across_failover() {
     fixture.queue.schedule("s", 1_000);
     let taken = || fixture.queue.with_state(|state, _| state.schedules().all()["s"].submitted);
     poll(|| taken() == 1, "a slot is taken").await;
+
     fixture.queue.set_leader(false);
     fixture.queue.set_leader(true);
     poll(|| taken() == 2, "another one is taken").await;
+
     let read = |state: &raftq_core::State, _: &dyn raftq_core::rows::RowReader| {
         let schedule = &state.schedules().all()["s"];
         (schedule.skipped, schedule.last.as_ref().map(|last| last.slot.0 - schedule.defined_at.0))
     };
     assert_eq!(fixture.queue.with_state(read), (0, Some(2_000)), "one slot after the other");
     fixture.queue.wait_for_status(JobId(2), Status::Success).await;
+
     fixture.duties.stop().await;
 }
 
@@ -455,13 +493,16 @@ async fn failure_creates_one_notification_job() {
     let fixture = PoolFixture::new(0);
     fixture.queue.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let failed = fixture.queue.submit_sleep(0.0);
+
     fail(&fixture.queue, vec![failed], None);
     fixture.queue.inject_fault(InjectedFault::ResponseLost);
     poll(|| fixture.queue.with_state(|state, _| state.notices().is_empty()), "the failure is told").await;
     let jobs = || fixture.queue.with_state(|state, _| state.jobs_after(JobId(0)).map(|job| job.id).collect::<Vec<_>>());
     assert_eq!(jobs(), [failed, JobId(2)]);
+
     fail(&fixture.queue, vec![JobId(2)], None);
     assert!(fixture.queue.with_state(|state, _| state.notices().is_empty()), "its own failure is not told");
+
     fixture.duties.stop().await;
 }
 
@@ -483,7 +524,8 @@ async fn failure_notification_truncates_large_jobs() {
         specs.map(|(spec, _)| spec.bytes()).collect::<Vec<_>>()
     };
     let notifications = fixture.queue.with_state(read_notifications);
-    assert!(notifications.len() == 12 && notifications.iter().all(|bytes| *bytes < 64 << 10), "{notifications:?}");
+    assert_eq!(notifications.len(), 12, "{notifications:?}");
+    assert!(notifications.iter().all(|bytes| *bytes < 64 << 10), "{notifications:?}");
     fixture.duties.stop().await;
 }
 
@@ -506,7 +548,7 @@ async fn failure_with_longest_error_is_notified() {
         delay_ms: None,
         report: Box::new(FinishReport { error, ..FinishReport::default() }),
     };
-    let lease = claimed[0].as_ref().expect("granted").lease;
+    let lease = claimed[0].as_ref().unwrap().lease;
     let items = vec![LeaseItem { job, lease, action }];
     fixture.queue.apply(Command::Leases { items, claim: None });
 
@@ -567,9 +609,12 @@ async fn occurrence_is_held_while_wall_clock_is_untrusted() {
     fixture.queue.set_clock_skewed(true);
     fixture.queue.schedule("s", 1_000);
     let next = || fixture.queue.with_state(|state, _| state.schedules().all()["s"].next);
+
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(next(), NextSlot::Unplanned);
+
     fixture.queue.set_clock_skewed(false);
     poll(|| next() != NextSlot::Unplanned, "it is planned").await;
+
     fixture.duties.stop().await;
 }

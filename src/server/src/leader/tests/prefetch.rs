@@ -91,15 +91,18 @@ async fn lost_leadership_releases_prefetched_jobs() {
 async fn prefetched_job_runs_once_after_leader_crash() {
     let fixture = PoolFixture::new(1);
     let (long, next) = fixture.until_a_job_waits().await;
+
     let PoolFixture { queue, duties, _scratch: scratch } = fixture;
     drop(duties);
     queue.elect_other_node();
     queue.apply(Command::Cancel { ids: vec![long], how: CancelHow::Kill, reason: None });
     let duties = queue.start_tasks(scratch.path(), 1);
     queue.set_leader(true);
+
     queue.wait_for_status(next, Status::Success).await;
     let fixture = PoolFixture { queue, duties, _scratch: scratch };
     assert_eq!(fixture.counts(next), (1, 0));
+
     fixture.duties.stop().await;
 }
 
@@ -124,6 +127,7 @@ async fn short_jobs_run_once_despite_lost_responses() {
 async fn short_job_finishes_share_entries_with_few_slots() {
     let fixture = PoolFixture::new(2);
     let index = || fixture.queue.with_state(|state, _| state.position().index.0);
+
     let mut entries = Vec::new();
     // Retry, because on a busy machine commands are not short and their completions cannot be batched.
     while entries.last().is_none_or(|last| *last > 130) {
@@ -135,5 +139,6 @@ async fn short_job_finishes_share_entries_with_few_slots() {
         }
         entries.push(index() - before);
     }
+
     fixture.duties.stop().await;
 }

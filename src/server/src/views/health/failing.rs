@@ -268,7 +268,9 @@ mod tests {
         let mut queue = TestQueue::default();
         let few = fail_jobs(&mut queue, 3, 0);
         let many = fail_jobs(&mut queue, 10, 0);
-        assert!(!warns(&queue, &few, 0) && warns(&queue, &many, 0) && !warns(&queue, &many, FINAL_FAILURE_MS));
+        assert!(!warns(&queue, &few, 0));
+        assert!(warns(&queue, &many, 0));
+        assert!(!warns(&queue, &many, FINAL_FAILURE_MS));
     }
 
     #[test]

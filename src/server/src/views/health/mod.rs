@@ -408,8 +408,10 @@ mod tests {
         let mut queue = TestQueue::default();
         queue.register("small", &json!({ "ttl_ms": 60_000, "resources": { "cores": 2, "ram_mb": 1000 } }));
         queue.set_policy(&json!({ "bury_impossible": true }));
+
         let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64 } }));
         assert_eq!(queue.state().job(id).map(|job| job.status()), Some(JobStatus::Buried));
+
         let report = health(&queue);
         assert_eq!(codes(&report), vec!["job_too_large"]);
         assert_eq!(report.problems[0].job, Some(id));
@@ -452,6 +454,7 @@ mod tests {
         let queues = Some(vec!["build".into()]);
         queue.apply(Command::Pool(PoolChange { active: Some(true), size: Some(1), queues }));
         queue.submit(json!({ "shell": "true", "queue": "buil" }));
+
         for (reach, is_named) in [("buil*", true), ("buil", false)] {
             let scope = reader_scope(reach);
             let inputs = HealthInputs { now: WallMs(u64::MAX), scope: Some(&scope), ..HealthInputs::default() };

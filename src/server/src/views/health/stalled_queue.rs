@@ -78,7 +78,9 @@ mod tests {
             let now = WallMs(queue.state().position().clocks.wall.0 + minutes * 60_000);
             stalled_queue_problem(queue.state(), now, None)
         };
+
         assert_eq!(later(&queue, 7), None, "a worker may be about to come");
+
         queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["mail"], "start": true }));
         assert_eq!(later(&queue, 4), None);
         let expected =

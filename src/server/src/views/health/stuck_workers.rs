@@ -53,10 +53,12 @@ mod tests {
         let report = json!({ "slots": 2, "job": 7 });
 
         let unrestricted = texts(&report, None).concat();
-        assert!(unrestricted.starts_with("Worker w is stuck") && unrestricted.contains("job 7"), "{unrestricted}");
+        assert!(unrestricted.starts_with("Worker w is stuck"), "{unrestricted}");
+        assert!(unrestricted.contains("job 7"), "{unrestricted}");
 
         let restricted = texts(&report, Some(&reader_scope("mail"))).concat();
-        assert!(restricted.starts_with("Worker w is stuck") && !restricted.contains('7'), "{restricted}");
+        assert!(restricted.starts_with("Worker w is stuck"), "{restricted}");
+        assert!(!restricted.contains('7'), "{restricted}");
         assert!(texts(&report, Some(&reader_scope("other"))).is_empty());
     }
 }

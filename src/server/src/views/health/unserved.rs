@@ -170,7 +170,9 @@ mod tests {
         queue.register("w", &json!({ "queues": ["mail"], "kinds": ["python:app:send"] }));
         queue.submit(json!({ "kind": "python:app:send", "queue": "mial" }));
         queue.submit(json!({ "shell": "true", "queue": "mial" }));
+
         let found = problems(&queue);
+
         assert!(found.iter().all(|problem| problem.level == HealthLevel::Warning));
         assert!(found[0].text.ends_with("no worker serves it. Start a worker: `raftq worker --queue mial`."));
         assert!(found[1].text.contains("no worker runs app:send."), "{}", found[1].text);

@@ -372,7 +372,8 @@ mod tests {
         let fits = |line: &str| {
             filter.fits(&serde_json::json!({ "fail_reason": "exit_nonzero", "exit_code": 3, "error_line": line }))
         };
-        assert!(fits(line) && fits("9:59 job 2 (\"x\\y\"): refused by 10.0.0.17"));
+        assert!(fits(line));
+        assert!(fits("9:59 job 2 (\"x\\y\"): refused by 10.0.0.17"));
         assert!(!fits("9:59 job 2 (\"x\\y\"): accepted by 10.0.0.17"));
     }
 
@@ -382,9 +383,11 @@ mod tests {
         let killed = "ended by signal 9";
         let crashed = "ended by signal 11";
         let silent = Filter::parse(&group_filter(SIGNAL, None, Some(killed), None)).expect("an expression");
-        assert!(silent.fits(&job(killed, killed)) && !silent.fits(&job(crashed, crashed)));
+        assert!(silent.fits(&job(killed, killed)));
+        assert!(!silent.fits(&job(crashed, crashed)));
         let loud = Filter::parse(&group_filter(SIGNAL, None, Some(killed), Some("part 0"))).expect("an expression");
-        assert!(loud.fits(&job(killed, "part 7")) && !loud.fits(&job(crashed, "part 7")));
+        assert!(loud.fits(&job(killed, "part 7")));
+        assert!(!loud.fits(&job(crashed, "part 7")));
     }
 
     /// A stack trace is indented with tabs, and a colored message has escape characters.

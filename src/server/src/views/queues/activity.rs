@@ -224,12 +224,15 @@ mod tests {
     fn activity_shows_when_a_name_became_slow() {
         let slow = Sample::Failed { run_ms: 9_000 };
         let intervals = intervals([(90, "q", "send", SUCCESS), (2, "q", "send", SUCCESS), (0, "q", "send", slow)]);
+
         let hour = activity(&intervals, &everything(ActivityRange::Hour), NOW);
+
         assert_eq!(hour.at.len(), 60);
         assert_eq!(hour.at[59], NOW - 30_000);
         assert_eq!(hour.names[0].run_ms.p95[57..], [Some(10), None, Some(9_000)]);
         assert_eq!(hour.total.summary.succeeded, 1);
         assert_eq!(hour.total.failed_attempts[57..], [0, 0, 1]);
+
         for range in [ActivityRange::Day, ActivityRange::Week] {
             assert_eq!(attempt_count(&activity(&intervals, &everything(range), NOW).total), 3);
         }
@@ -239,9 +242,12 @@ mod tests {
     fn activity_with_scope_omits_other_queues() {
         let intervals = intervals([(0, "mine", "a", SUCCESS), (0, "secret", "b", SUCCESS)]);
         let scoped = || ActivitySelector { scope: Some(reader_scope("mine")), ..everything(ActivityRange::Hour) };
+
         assert_eq!(successes(&activity(&intervals, &scoped(), NOW)), [(Some("a"), 1)]);
+
         let by_queue = ActivitySelector { breakdown: Breakdown::Queue, ..scoped() };
         assert_eq!(successes(&activity(&intervals, &by_queue, NOW)), [(Some("mine"), 1)]);
+
         let hidden = activity(&intervals, &ActivitySelector { queue: Some("secret".into()), ..scoped() }, NOW);
         assert_eq!(hidden.names.len(), 0);
         assert_eq!(hidden.total.summary, ActivitySummary::default());

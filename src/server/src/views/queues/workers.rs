@@ -232,7 +232,8 @@ mod tests {
         let pool = worker(ClusterMs::NEVER);
         let remote = worker(ClusterMs(1));
         let is_reported = |id: String, worker| unhealthy_reason(&state, &id, worker).is_some();
-        assert!(is_reported(format!("pool-{leader_id}"), &pool) && is_reported("builder-7".into(), &remote));
+        assert!(is_reported(format!("pool-{leader_id}"), &pool));
+        assert!(is_reported("builder-7".into(), &remote));
         assert!(!is_reported(format!("pool-{}", leader_id + 1), &pool));
     }
 }

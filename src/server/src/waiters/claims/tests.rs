@@ -99,10 +99,13 @@ fn dispatch_wakes_one_claim_per_job_oldest_first() {
     let claims = ClaimQueue::default();
     let mut leader = Leader::new(&claims);
     let [first, second, third] = ["a", "b", "c"].map(|worker| leader.wait(&claim(worker)));
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &second, &third]), [true, false, false]);
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &second, &third]), [true, true, false]);
+
     assert_eq!(leader.attempt(&claim("a")), 1);
     drop(first);
     assert_eq!(leader.woken([&second, &third]), [true, false]);
@@ -115,8 +118,10 @@ fn dispatch_skips_claims_that_no_job_fits() {
     let small = leader.wait(&claim_with_ram("small", 100));
     let other_kind = leader.wait(&Claim { kinds: Some(vec!["other".into()]), ..claim("other") });
     let large = leader.wait(&claim_with_ram("large", 1_000));
+
     leader.submit("q", 5_000);
     assert_eq!(leader.woken([&small, &other_kind, &large]), [false, false, false]);
+
     leader.submit("q", 500);
     assert_eq!(leader.woken([&small, &other_kind, &large]), [false, false, true]);
 }
@@ -127,10 +132,12 @@ fn dispatch_with_more_jobs_than_one_forecast_reaches_every_claim() {
     let mut leader = Leader::new(&claims);
     let greedy = Claim { max: 300, ..claim("a") };
     let (first, second) = (leader.wait(&greedy), leader.wait(&claim("b")));
+
     let mut spec = Spec::of_ops(vec![OpSpec::new("work", Payload::Text("".into()))]);
     spec.queue = "q".into();
     leader.apply(Command::Submit { jobs: vec![Ok(spec.into()); 301], atomic: false });
     assert_eq!(leader.woken([&first]), [true]);
+
     assert_eq!(leader.attempt(&greedy), 300);
     drop(first);
     assert_eq!(leader.woken([&second]), [true]);
@@ -152,10 +159,13 @@ fn report_empty_despite_forecast_tries_each_claim_once() {
     let claims = ClaimQueue::default();
     let mut leader = Leader::new(&claims);
     let [first, second] = ["a", "b"].map(|worker| leader.wait(&claim(worker)));
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &second]), [true, false]);
+
     first.report_empty(leader.index() + 1);
     assert_eq!(leader.woken([&first, &second]), [false, true]);
+
     second.report_empty(leader.index() + 2);
     assert_eq!(leader.woken([&first, &second]), [false, false]);
 }
@@ -182,8 +192,10 @@ fn grant_from_another_queue_wakes_next() {
     let on_both = claim_on("a", &["mail", "sms", "mail"]);
     let both = leader.wait(&on_both);
     let [mail, sms] = ["mail", "sms"].map(|queue| leader.wait(&claim_on(queue, &[queue])));
+
     leader.submit("sms", 0);
     assert_eq!(leader.woken([&both, &mail, &sms]), [true, false, false]);
+
     leader.submit("mail", 0);
     assert_eq!(leader.attempt(&on_both), 1);
     drop(both);
@@ -200,8 +212,10 @@ fn resume_worker_wakes_its_claim() {
     leader.apply(Command::Worker(registration));
     leader.apply(Command::PauseWorker { id: "a".into(), paused: true });
     let paused = leader.wait(&claim("a"));
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&paused]), [false]);
+
     leader.apply(Command::PauseWorker { id: "a".into(), paused: false });
     assert_eq!(leader.woken([&paused]), [true]);
 }
@@ -214,8 +228,10 @@ fn grant_wakes_claims_with_same_key() {
     let other = leader.wait(&claim("b"));
     let in_flight = claims.register(offer(&claim("a"), Some(key()))).unwrap();
     let empty_at = leader.index();
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &duplicate, &other]), [true, false, false]);
+
     assert_eq!(leader.attempt(&claim("a")), 1);
     drop(first);
     in_flight.report_empty(empty_at);
@@ -228,9 +244,11 @@ fn replay_for_duplicate_leaves_job_to_next_claim() {
     let mut leader = Leader::new(&claims);
     let [first, duplicate] = [(); 2].map(|()| leader.wait_with_key(&claim("a"), Some(key())));
     let other = leader.wait(&claim("b"));
+
     leader.submit("q", 0);
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &duplicate, &other]), [true, true, false]);
+
     assert_eq!(leader.attempt(&claim("a")), 1);
     drop((first, duplicate));
     assert_eq!(leader.woken([&other]), [true]);
@@ -252,18 +270,24 @@ fn close_all_ends_every_claim_and_does_not_block_later_claims() {
     let claims = ClaimQueue::default();
     let mut leader = Leader::new(&claims);
     let [in_flight, idle] = [(); 2].map(|()| leader.wait_with_key(&claim("a"), Some(key())));
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&in_flight, &idle]), [true, false]);
     assert_eq!(leader.attempt(&claim("b")), 1);
+
     claims.close_all();
     let later = leader.wait(&claim("c"));
     leader.submit("q", 0);
     assert_eq!(leader.woken([&later]), [true]);
+
     in_flight.report_empty(leader.index());
     assert_eq!([&in_flight, &idle].map(|claim| claim.woken().now_or_never()), [Some(WakeReason::Closed); 2]);
+
     drop((in_flight, idle, later));
     let waiting = claims.lock();
-    assert!(waiting.claims.is_empty() && waiting.queues.is_empty() && waiting.by_key.is_empty());
+    assert!(waiting.claims.is_empty());
+    assert!(waiting.queues.is_empty());
+    assert!(waiting.by_key.is_empty());
 }
 
 #[test]
@@ -271,8 +295,10 @@ fn withdrawn_claim_responds_and_leaves_its_job_to_the_next_claim() {
     let claims = ClaimQueue::default();
     let mut leader = Leader::new(&claims);
     let [first, second] = ["a", "b"].map(|worker| leader.wait(&claim(worker)));
+
     assert_eq!(claims.withdraw("a", Offer::lists_resources), 0);
     assert_eq!(claims.withdraw("a", |_| true), 1);
+
     leader.submit("q", 0);
     assert_eq!(leader.woken([&first, &second]), [false, true]);
     assert_eq!(first.woken().now_or_never(), Some(WakeReason::Withdrawn));

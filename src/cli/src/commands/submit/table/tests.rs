@@ -106,14 +106,17 @@ fn read_invalid_table_reports_the_line() {
         (b"{\"a\":1,\"a\":2}", "line 1:", "two parameters"),
     ] {
         let error = read("-", bytes).expect_err(part);
-        assert!(error.starts_with(start) && error.contains(part), "{part}: {error}");
+        assert!(error.starts_with(start), "{part}: {error}");
+        assert!(error.contains(part), "{part}: {error}");
     }
 }
 
 #[test]
 fn build_spec_substitutes_exact_column_names_once() {
     let flags = "--cwd /srv/{a} -n n{a} -e E={b} --stdout o-%a-%j-{b} -- ./run --a={a} {b} {} {A} {{a}} '{a b}'";
+
     let spec = specs("a,b\n1,5% {a}\n", flags).remove(0);
+
     assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{A}", "{1}", "{a b}"]));
     assert_eq!((&spec["cwd"], &spec["name"]), (&json!("/srv/1"), &json!("n1")));
     assert_eq!(spec["stdout_file"], "o-1-%j-5%% {a}");
@@ -131,7 +134,7 @@ fn build_spec_with_shell_text_pastes_no_value() {
 #[test]
 fn build_spec_from_json_keeps_numbers_and_requires_used_values() {
     let jobs = jobs("{\"z\": 1e-3, \"a\": 1}\n{\"z\": 2}", "-- ./run {a}");
-    assert_eq!(jobs.spec(0).expect("a complete row").params.expect("parameters").get(), r#"{"z":1e-3,"a":1}"#);
+    assert_eq!(jobs.spec(0).expect("a complete row").params.unwrap().get(), r#"{"z":1e-3,"a":1}"#);
     assert_eq!(jobs.spec(1).err().as_deref(), Some("the row has no value for `{a}`"));
 }
 
@@ -143,7 +146,9 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
     let first = keys("a,b\n1,x\n2,x\n1,x\n");
     let second = keys("b;a\nx;3\nx;2\nx;1\n");
     assert_eq!((&first[0], &first[1]), (&second[2], &second[1]));
-    assert!(first[0] != first[1] && first[0] != first[2] && !first.contains(&second[0]));
+    assert!(first[0] != first[1]);
+    assert!(first[0] != first[2]);
+    assert!(!first.contains(&second[0]));
     assert!(!raftq_api::is_first_part(first[0].as_str().expect("a key")), "a node would add the index");
 }
 

@@ -36,7 +36,7 @@ impl TestCluster {
         while !is_enough(&text) {
             let frame = timeout(TEST_TIMEOUT, body.frame()).await.expect("the next frame arrives in time");
             let frame = frame.expect("the stream continues").expect("the stream is intact");
-            text.push_str(std::str::from_utf8(frame.data_ref().expect("the frame has data")).expect("UTF-8"));
+            text.push_str(std::str::from_utf8(frame.data_ref().expect("the frame has data")).unwrap());
         }
         text
     }

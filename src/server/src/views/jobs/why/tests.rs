@@ -40,12 +40,14 @@ fn jobs_ahead_in_queue_are_counted() {
     let last = queue.submit(spec.clone());
     let urgent = queue.submit(json!({ "kind": "y", "queue": "q", "priority": "high" }));
     let lone = queue.submit(json!({ "kind": "x", "queue": "other" }));
+
     for (id, first) in [(last, "41 jobs of its queue go first"), (JobId(2), "2 jobs of its queue go first")] {
         assert!(explain_lines(&queue, id).contains(&first.to_owned()), "{:?}", explain_lines(&queue, id));
     }
     for id in [urgent, lone] {
         assert!(!explain_lines(&queue, id).iter().any(|text| text.contains("first")), "{id}");
     }
+
     queue.submit_all(&vec![spec.clone(); 1000]);
     let last = queue.submit(spec);
     assert!(explain_lines(&queue, last).contains(&"more than 1000 jobs of its queue go first".to_owned()));
@@ -56,9 +58,11 @@ fn prefetched_job_is_not_reported_as_running() {
     let mut queue = TestQueue::default();
     let job = queue.submit(json!({ "kind": "x" }));
     let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots: 0 };
+
     queue.apply(Command::Claim(Claim { pool: true, start: true, ..Claim::of("pool-1", wanted) }));
     assert_eq!(explain_lines(&queue, job), ["the pool has it, and starts it as soon as a slot is free"]);
     assert_eq!(queue.job(job, &[]).job.current_op().run_started_at(), None);
+
     let pool = |size| Command::Pool(PoolChange { size: Some(size), ..PoolChange::default() });
     let taken = [0, 1].map(|size| {
         queue.apply(pool(size));
@@ -151,6 +155,7 @@ fn retried_job_reports_previous_failure() {
     let report =
         json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "stderr": "no such table: t\n" });
     queue.finish(&claimed, &report);
+
     let sentences = explain_lines(&queue, id);
     let failed = "its last attempt failed: exit code 3 (exit_nonzero)";
     assert_eq!(sentences[1..], [failed, "the last line of its standard error: no such table: t"], "{sentences:?}");
@@ -238,12 +243,14 @@ fn second_job_of_group_fits_same_worker_as_first() {
     for _ in 0..2 {
         let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
         assert_eq!(queue.state().wait_reasons(job), []);
-        let claimed = claim(&mut queue).expect("granted");
+        let claimed = claim(&mut queue).unwrap();
         queue.finish(&claimed, &json!({ "outcome": "success", "peak_ram_mb": 220, "wall_ms": 1000 }));
     }
     queue.register("large", &json!({ "resources": { "ram_mb": 4000, "time_s": 7200 } }));
+
     let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
     let needs = queue.job(job, &[]).needs;
+
     assert_eq!(needs.ram_mb, 300);
     assert_eq!(needs.time_s, 1);
 }
@@ -255,9 +262,11 @@ fn why_in_pipeline_reports_failed_root_first() {
     let failed = queue.submit(json!({ "kind": "x", "groups": ["extract"] }));
     let claimed = claim(&mut queue).expect("a job");
     queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
+
     let load = queue.submit(json!({ "kind": "x", "depends": [["group:extract"]] }));
     let clean = queue.submit(json!({ "kind": "x", "depends": [[failed, ["success"]], [waiting, ["success"]]] }));
     let report = queue.submit(json!({ "kind": "x", "depends": [[load], [clean]] }));
+
     let roots = |id| explain(&queue, id, &Redaction::default()).root_causes;
     let ids = |id| roots(id).iter().map(|root| JobId(root.id)).collect::<Vec<_>>();
     assert_eq!([ids(report), ids(load), ids(failed)], [vec![failed, waiting], vec![failed], vec![]]);
@@ -271,8 +280,10 @@ fn why_with_scoped_token_stops_at_hidden_dependency() {
     let hidden = queue.submit(json!({ "kind": "x", "queue": "prod", "depends": [[root]] }));
     let middle = queue.submit(json!({ "kind": "x", "depends": [[hidden]] }));
     let last = queue.submit(json!({ "kind": "x", "depends": [[middle]] }));
+
     let scoped = Redaction { user: None, scope: Some(reader_scope("default")) };
     let roots = explain(&queue, last, &scoped).root_causes;
+
     assert_eq!(roots.iter().map(|root| JobId(root.id)).collect::<Vec<_>>(), [middle]);
     assert_eq!(roots[0].wait_reasons, [WaitCause::HiddenDependency.into()]);
 }
@@ -294,12 +305,15 @@ fn why_names_a_reservation_for_another_job_and_paused_gpus() {
         |free: [u32; 2]| json!({ "worker": { "id": "w" }, "queues": ["default"], "named_resources": { "gpu": free } });
     queue.register("w", &json!({ "ttl_ms": 60_000, "named_resources": { "gpu": [1, 1] }, "gpu_ids": ["0", "1"] }));
     let job = |gpus: u32, priority: i32| json!({ "kind": "x", "resources": { "gpu": gpus }, "priority": priority });
+
     queue.submit(job(1, 0));
     assert_eq!(queue.claim(&offer([1, 1])).len(), 1);
+
     let urgent = queue.submit(job(2, -1));
     let small = queue.submit(job(1, 0));
     assert_eq!(queue.claim(&offer([0, 1])).len(), 0);
     assert!(causes(&queue, small).contains(&WaitCause::ResourcesBusy { resources: vec!["gpu".into()] }));
+
     queue.apply(Command::PauseDevices { worker: "w".into(), gpus: vec!["1".into()], paused: true });
     assert!(causes(&queue, urgent).contains(&WaitCause::WorkerPaused));
 }
@@ -309,8 +323,10 @@ fn why_with_gpu_in_use_differs_from_missing_gpu() {
     let mut queue = TestQueue::default();
     queue.register("w", &json!({ "ttl_ms": 60_000, "named_resources": { "gpu": [1] } }));
     let jobs = queue.submit_all(&[1, 1, 2].map(|gpus| json!({ "kind": "x", "resources": { "gpu": gpus } })));
+
     let request = json!({ "worker": { "id": "w" }, "queues": ["default"], "named_resources": { "gpu": [1] } });
     assert_eq!(queue.claim(&request).len(), 1);
+
     assert_eq!(causes(&queue, jobs[1]), [WaitCause::ResourcesBusy { resources: vec!["gpu".into()] }]);
     let missing = WaitCause::InsufficientResource { resource: "gpu".into() };
     assert_eq!(causes(&queue, jobs[2]), [WaitCause::NoFittingWorker, missing]);
