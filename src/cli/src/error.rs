@@ -157,8 +157,8 @@ impl CliError {
             CliError::Usage(_) => ErrorBody::new(USAGE, message),
             CliError::TimedOut(_) => ErrorBody::new(ErrorCode::Timeout.as_str(), message),
             #[cfg(feature = "server")]
-            CliError::Server(_) => ErrorBody::new("failed", message),
-            CliError::Other(_) => ErrorBody::new("failed", message),
+            CliError::Server(_) => ErrorBody::new(FAILED, message),
+            CliError::Other(_) => ErrorBody::new(FAILED, message),
         }
     }
 
@@ -171,6 +171,8 @@ impl CliError {
 
 /// The error code for an invalid command line.
 pub const USAGE: &str = "usage";
+/// The error code for a local failure that has no more specific code.
+const FAILED: &str = "failed";
 
 fn error_code(error: &ClientError) -> &'static str {
     match error {

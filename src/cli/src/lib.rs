@@ -73,7 +73,7 @@ const SERVERS_DEFAULT: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
 )]
 struct Cli {
     #[command(flatten)]
-    common: GlobalArgs,
+    global_args: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -166,7 +166,7 @@ pub fn run() -> ExitCode {
         Err(error) => return handle_usage_error(&help::with_groups(error)),
     };
 
-    if cli.common.human && !cli.common.json {
+    if cli.global_args.human && !cli.global_args.json {
         output::request_human();
     }
     // Jobs that inherit this environment may parse the output of raftq.
@@ -174,12 +174,12 @@ pub fn run() -> ExitCode {
     unsafe { std::env::remove_var("RAFTQ_HUMAN") };
 
     let command = nouns::resolve(cli.command);
-    let mut output = Console::detect(cli.common.json).with_color(cli.common.color);
+    let mut output = Console::detect(cli.global_args.json).with_color(cli.global_args.color);
     if matches!(command, Command::Node(_) | Command::Worker(_) | Command::Beanstalkd(_)) {
         output = output.nonblocking();
     }
 
-    match run_command(cli.common, output, command) {
+    match run_command(cli.global_args, output, command) {
         Ok(exit) => exit.into(),
         Err(failure) if failure.is_broken_pipe() => ExitKind::Ok.into(),
         Err(failure) => {
@@ -190,35 +190,35 @@ pub fn run() -> ExitCode {
 }
 
 /// Loads the stored credentials if the command uses them, and runs the command.
-fn run_command(mut common: GlobalArgs, output: Console, command: Command) -> CliResult {
+fn run_command(mut global_args: GlobalArgs, output: Console, command: Command) -> CliResult {
     match command {
         Command::Node(noun) => node::run(noun.args),
-        Command::Join(args) => join::run(output, common.timeout, args),
-        Command::Cluster(args) if args.sets_up_machine() => cluster::set_up_machine(output, common.timeout, args),
+        Command::Join(args) => join::run(output, global_args.timeout, args),
+        Command::Cluster(args) if args.sets_up_machine() => cluster::set_up_machine(output, global_args.timeout, args),
         Command::Completions(args) => generated::completions(output, args),
         Command::Man(args) => generated::man(args),
         Command::Certs(args) => certs::run(output, args),
-        Command::Login => login::run(output, common),
+        Command::Login => login::run(output, global_args),
 
         Command::Worker(noun) => {
-            credential_store::apply(&mut common)?;
-            worker::run(&common, noun.args)
+            credential_store::apply(&mut global_args)?;
+            worker::run(&global_args, noun.args)
         }
         Command::Beanstalkd(args) => {
             // Without a server, the gateway runs its own node, so the default credentials do not apply.
-            if common.credentials.is_some() {
-                credential_store::apply(&mut common)?;
+            if global_args.credentials.is_some() {
+                credential_store::apply(&mut global_args)?;
             }
-            beanstalkd::run(&common, args)
+            beanstalkd::run(&global_args, args)
         }
         // These commands connect to the members directly, or pass their addresses to other machines.
         command @ (Command::Runners(_) | Command::Bench(_) | Command::Drill(_)) => {
-            credential_store::apply(&mut common)?;
-            run_client_command(&common, command)
+            credential_store::apply(&mut global_args)?;
+            run_client_command(&global_args, command)
         }
         command => {
-            credential_store::apply_or_use_socket(&mut common)?;
-            run_client_command(&common, command)
+            credential_store::apply_or_use_socket(&mut global_args)?;
+            run_client_command(&global_args, command)
         }
     }
 }
@@ -270,10 +270,10 @@ fn usage_error_summary(message: &str) -> String {
 }
 
 /// Runs a client command. A single thread is enough and leaves the other cores to the nodes.
-fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
+fn run_client_command(global_args: &GlobalArgs, command: Command) -> CliResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::from)?;
-    let context =
-        CliContext::new(common, Console::detect(common.json).with_color(common.color))?.warn_if_token_exposed(common);
+    let context = CliContext::new(global_args, Console::detect(global_args.json).with_color(global_args.color))?
+        .warn_if_token_exposed(global_args);
     let client = context.client.clone();
     let output = context.output;
     let credentials = context.credentials.clone();
@@ -285,7 +285,7 @@ fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
     if let Some(credentials) = credentials.filter(|_| outcome.is_ok() && client.trust_store().is_some()) {
         runtime.block_on(credentials.refresh(&client));
     }
-    outcome.map_err(|failure| token_source::add_source_hint(failure, common))
+    outcome.map_err(|failure| token_source::add_source_hint(failure, global_args))
 }
 
 async fn dispatch(context: CliContext, command: Command) -> CliResult {

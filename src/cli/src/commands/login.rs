@@ -19,7 +19,7 @@ use crate::{
     output::Console,
     requests::{
         credential_store::{self, CredentialStore},
-        credentials::{CredentialsDir, HTTP, HTTPS, ReachedCluster, file_error},
+        credentials::{CredentialsDir, HTTP, HTTPS, ReachedCluster, configured_servers, file_error},
     },
 };
 
@@ -27,37 +27,30 @@ use crate::{
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Reads a token from standard input, validates the token, and stores it for later commands.
-pub fn run(output: Console, mut common: GlobalArgs) -> CliResult {
-    let selected = credential_store::select(&common);
-    let existing = selected.as_ref().filter(|directory| directory.servers().is_ok());
-    if let Some(directory) = existing {
-        credential_store::apply_connection(&mut common, directory)?;
+pub fn run(output: Console, mut global_args: GlobalArgs) -> CliResult {
+    // An earlier login provides the servers and the CA, unless the user specifies others.
+    let selected = credential_store::select(&global_args);
+    let mut keeps_connection = false;
+    if let Some(directory) = selected.as_ref().filter(|directory| directory.servers().is_ok()) {
+        credential_store::apply_connection(&mut global_args, directory)?;
+        keeps_connection =
+            !GlobalArgs::names_servers() && global_args.ca.as_ref().is_none_or(|ca| *ca == directory.ca_path());
     }
-    let keeps_connection = existing.is_some_and(|directory| {
-        !GlobalArgs::names_servers() && common.ca.as_ref().is_none_or(|ca| *ca == directory.ca_path())
-    });
 
+    // Nothing is stored until the cluster has accepted the token.
     let secret = read_token(output)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let client = connect(&common, &secret)?;
+    let client = connect(&global_args, &secret)?;
     let request = LoginRequest { token: secret.reveal().into() };
     let response = runtime.block_on(client.endpoint(LogIn).body(&request).send())?;
 
-    // The CA alone may have selected the directory, but a restored copy must not replace the login to its original.
-    let cluster =
-        if keeps_connection { None } else { runtime.block_on(fetch_cluster_ca(&common, &client, &secret))? };
-    let selected = selected.filter(|directory| {
-        common.credentials.is_some() || cluster.as_ref().is_none_or(|cluster| directory.belongs_to(cluster))
-    });
     let directory = match selected {
-        Some(directory) => directory,
-        None => choose_directory(output, &common.server)?,
+        Some(directory) if keeps_connection => {
+            directory.record_login(&[])?;
+            directory
+        }
+        selected => runtime.block_on(save_connection(output, &global_args, &client, &secret, selected))?,
     };
-    if keeps_connection {
-        directory.record_login(&[])?;
-    } else {
-        runtime.block_on(save_connection(&directory, &common, &client, cluster.as_ref()))?;
-    }
     let path = directory.save_token(&secret)?;
 
     let user = response.you.as_ref().map_or("", |you| &*you.user);
@@ -74,10 +67,10 @@ fn read_token(output: Console) -> Result<Secret, CliError> {
     Secret::parse(&text).map_err(|problem| CliError::usage(problem.to_string()))
 }
 
-fn connect(common: &GlobalArgs, secret: &Secret) -> Result<Client, ClientError> {
-    let mut options = Options::new(common.server.clone());
-    options.timeout = common.timeout.unwrap_or(options.timeout);
-    Client::with_token(options, common.ca.as_deref(), Some(secret.clone()))
+fn connect(global_args: &GlobalArgs, secret: &Secret) -> Result<Client, ClientError> {
+    let mut options = Options::new(global_args.server.clone());
+    options.timeout = global_args.timeout.unwrap_or(options.timeout);
+    Client::with_token(options, global_args.ca.as_deref(), Some(secret.clone()))
 }
 
 /// A login replaces an earlier one at the same address, but never moves commands without flags to another address.
@@ -101,23 +94,49 @@ fn choose_directory(output: Console, servers: &[String]) -> Result<CredentialsDi
     Ok(store.other_directory(server))
 }
 
+/// Stores how to reach the cluster, and returns the directory for the token.
 async fn save_connection(
-    directory: &CredentialsDir,
-    common: &GlobalArgs,
+    output: Console,
+    global_args: &GlobalArgs,
     client: &Client,
-    cluster: Option<&ReachedCluster>,
-) -> Result<(), CliError> {
-    let servers: Vec<String> = client.servers().split(", ").map(str::to_owned).collect();
-    if let Some(cluster) = cluster {
-        directory.create()?;
-        directory.forget_token()?;
-        directory.overwrite(&cluster.trust)?;
-        directory.record_id(cluster)?;
-        directory.add_servers(&servers)?;
-        return directory.record_login(&[]);
-    }
+    secret: &Secret,
+    selected: Option<CredentialsDir>,
+) -> Result<CredentialsDir, CliError> {
+    let cluster = Box::pin(fetch_cluster_ca(global_args, client, secret)).await?;
 
-    let ca_path = common.ca.as_ref().filter(|_| client.trust_store().is_some());
+    // The CA alone may have selected the directory, but a restored copy must not replace the login to its original.
+    let selected = selected.filter(|directory| {
+        global_args.credentials.is_some() || cluster.as_ref().is_none_or(|cluster| directory.belongs_to(cluster))
+    });
+    let directory = match selected {
+        Some(directory) => directory,
+        None => choose_directory(output, &global_args.server)?,
+    };
+
+    match &cluster {
+        Some(cluster) => save_with_cluster_ca(&directory, client, cluster)?,
+        None => Box::pin(save_without_cluster_ca(&directory, global_args, client)).await?,
+    }
+    Ok(directory)
+}
+
+/// Stores the CA and the servers that the cluster reported, and the addresses that the user specified.
+fn save_with_cluster_ca(directory: &CredentialsDir, client: &Client, cluster: &ReachedCluster) -> Result<(), CliError> {
+    directory.create()?;
+    directory.forget_token()?;
+    directory.overwrite(&cluster.trust)?;
+    directory.record_id(cluster)?;
+    directory.add_servers(&configured_servers(client))?;
+    directory.record_login(&[])
+}
+
+/// Stores the servers and the CA that the user specified, and the members that respond.
+async fn save_without_cluster_ca(
+    directory: &CredentialsDir,
+    global_args: &GlobalArgs,
+    client: &Client,
+) -> Result<(), CliError> {
+    let ca_path = global_args.ca.as_ref().filter(|_| client.trust_store().is_some());
     let ca = ca_path.map(|path| small_file::read_to_string(path).map_err(|error| file_error("read", path, &error)));
     let ca = ca.transpose()?;
     let scheme = match (&ca, client.trust_store()) {
@@ -125,7 +144,7 @@ async fn save_connection(
         (None, Some(_)) => HTTPS,
         (None, None) => HTTP,
     };
-    let servers: Vec<String> = servers.iter().map(|server| format!("{scheme}{server}")).collect();
+    let servers: Vec<String> = configured_servers(client).iter().map(|server| format!("{scheme}{server}")).collect();
 
     client.learn_members(client.deadline()).await;
     client.confirm_members(Instant::now() + MEMBER_TIMEOUT).await;
@@ -140,18 +159,18 @@ async fn save_connection(
 
 /// Returns the CA that the nodes hold, unless they hold none or the servers present another CA's certificate.
 async fn fetch_cluster_ca(
-    common: &GlobalArgs,
+    global_args: &GlobalArgs,
     client: &Client,
     secret: &Secret,
 ) -> Result<Option<ReachedCluster>, CliError> {
-    let verifier = connect(common, secret)?;
+    let verifier = connect(global_args, secret)?;
     let Some(store) = verifier.trust_store() else { return Ok(None) };
 
     // A node with a company's certificate would also pass the check below, because it has both certificates.
-    let chosen = common.ca.as_ref().and_then(|path| small_file::read_to_string(path).ok());
-    let chosen = CaFingerprint::all_in(&chosen.unwrap_or_default());
+    let bundle = global_args.ca.as_ref().and_then(|path| small_file::read_to_string(path).ok());
+    let specified_cas = CaFingerprint::all_in(&bundle.unwrap_or_default());
     match client.endpoint(ShowCa).send().await {
-        Ok(trust) if CaFingerprint::all_in(&trust.ca).iter().any(|ca| chosen.contains(ca)) => {
+        Ok(trust) if CaFingerprint::all_in(&trust.ca).iter().any(|ca| specified_cas.contains(ca)) => {
             store.replace(&trust.ca)?;
         }
         Ok(_) | Err(ClientError::Refused(_)) => return Ok(None),

@@ -62,10 +62,12 @@ fn parse_pattern(text: &str) -> Result<Regex, String> {
 
 impl LogsArgs {
     fn output_filter(&self) -> OutputFilter {
-        let name = match (self.stdout, self.stderr) {
-            (true, _) => Some(StreamName::Stdout),
-            (_, true) => Some(StreamName::Stderr),
-            (false, false) => None,
+        let name = if self.stdout {
+            Some(StreamName::Stdout)
+        } else if self.stderr {
+            Some(StreamName::Stderr)
+        } else {
+            None
         };
         OutputFilter {
             op: self.op,

@@ -308,9 +308,9 @@ fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let name = |name: String| name.strip_prefix("RAFTQ_").map(str::to_owned);
     let is_known = |name: &String| known.contains(&name.to_lowercase().as_str()) || is_non_node_variable(name);
     let unknown = names.filter_map(name).filter(|name| !is_known(name)).map(|name| {
-        let meant = near(&name.to_lowercase(), &known).map(|near| near.replace('`', "").to_uppercase());
-        let meant = meant.map(|meant| format!("; did you mean RAFTQ_{meant}?")).unwrap_or_default();
-        format!("unknown variable RAFTQ_{name} has no effect{meant}")
+        let suggestion = near(&name.to_lowercase(), &known).map(|near| near.replace('`', "").to_uppercase());
+        let suggestion = suggestion.map(|suggestion| format!("; did you mean RAFTQ_{suggestion}?")).unwrap_or_default();
+        format!("unknown variable RAFTQ_{name} has no effect{suggestion}")
     });
     unknown.collect()
 }
@@ -371,12 +371,12 @@ mod tests {
         for name in ["RAFTQ_POOL_SIZE", "RAFTQ_TOKEN_FILE", "RAFTQ_CA", "RAFTQ_TEST_WALL_OFFSET_MS", "PATH", "RAFTQ"] {
             assert_eq!(warning(name), None);
         }
-        for (name, meant) in [
+        for (name, suggestion) in [
             ("RAFTQ_POOLSIZE", "did you mean RAFTQ_POOL_SIZE?"),
             ("RAFTQ_TLSDIR", "did you mean RAFTQ_TLS_DIR?"),
             ("RAFTQ_WEATHER", "has no effect"),
         ] {
-            assert!(warning(name).is_some_and(|warning| warning.ends_with(meant)), "{:?}", warning(name));
+            assert!(warning(name).is_some_and(|warning| warning.ends_with(suggestion)), "{:?}", warning(name));
         }
     }
 }

@@ -86,11 +86,14 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
-        context.output.line(&match (response.created, response.changed) {
-            (true, _) => format!("Submitted job {id}, and sent it signal {name}."),
-            (false, true) => describe_delivery(name, id.0, response.state.as_ref()),
-            (false, false) => format!("Job {id} has already received a signal with this key."),
-        })?;
+        let message = if response.created {
+            format!("Submitted job {id}, and sent it signal {name}.")
+        } else if response.changed {
+            describe_delivery(name, id.0, response.state.as_ref())
+        } else {
+            format!("Job {id} has already received a signal with this key.")
+        };
+        context.output.line(&message)?;
     } else {
         context.output.line(&id.to_string())?;
     }

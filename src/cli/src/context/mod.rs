@@ -14,7 +14,10 @@ use super::{
     error::CliError,
     output::Console,
     parse::units,
-    requests::{credentials::CredentialsDir, token_source},
+    requests::{
+        credentials::{CredentialsDir, configured_servers},
+        token_source,
+    },
 };
 
 /// How often a waiting command polls the number of remaining jobs.
@@ -43,21 +46,22 @@ pub struct CliContext {
 }
 
 impl CliContext {
-    pub fn new(common: &GlobalArgs, output: Console) -> Result<Self, CliError> {
-        let mut options = Options::new(common.server.clone());
+    pub fn new(global_args: &GlobalArgs, output: Console) -> Result<Self, CliError> {
+        let mut options = Options::new(global_args.server.clone());
         options.user = current_user();
-        if let Some(timeout) = common.timeout {
+        if let Some(timeout) = global_args.timeout {
             options.patience = options.patience.min(timeout);
         }
-        let token = token_source::find(common)?;
+        let token = token_source::find(global_args)?;
         let has_token = token.is_some();
-        let client = Client::with_token_from_file(options, common.ca.as_deref(), token, common.token_file.as_deref())?;
+        let client =
+            Client::with_token_from_file(options, global_args.ca.as_deref(), token, global_args.token_file.as_deref())?;
 
         let absolute = |path: &Option<PathBuf>| path.as_deref().and_then(|path| std::path::absolute(path).ok());
-        let ca = absolute(&common.ca);
-        let token_file = absolute(&common.token_file);
+        let ca = absolute(&global_args.ca);
+        let token_file = absolute(&global_args.token_file);
 
-        let credentials = common.credentials.as_deref().map(CredentialsDir::new);
+        let credentials = global_args.credentials.as_deref().map(CredentialsDir::new);
         let credentials = credentials.filter(|directory| directory.has_cluster_ca() && directory.has_ca(ca.as_deref()));
         if credentials.is_some() && client.trust_store().is_some() {
             client.trust_members();
@@ -70,17 +74,17 @@ impl CliContext {
             token_file,
             credentials,
             has_token,
-            timeout: common.timeout,
+            timeout: global_args.timeout,
             started: Instant::now(),
-            local: common.local,
-            strict: common.strict,
+            local: global_args.local,
+            strict: global_args.strict,
             is_between_polls: false,
         })
     }
 
     /// Warns if other local users can read this command's token.
-    pub fn warn_if_token_exposed(self, common: &GlobalArgs) -> Self {
-        if let Some(exposure) = token_source::exposure_warning(common) {
+    pub fn warn_if_token_exposed(self, global_args: &GlobalArgs) -> Self {
+        if let Some(exposure) = token_source::exposure_warning(global_args) {
             self.output.note(&exposure);
         }
         self
@@ -130,7 +134,7 @@ impl CliContext {
 
     /// Returns the node addresses as the user specified them.
     pub fn servers(&self) -> Vec<String> {
-        self.client.servers().split(", ").map(str::to_owned).collect()
+        configured_servers(&self.client)
     }
 
     /// Returns whether the command uses a node's Unix socket, which grants no access to other nodes.
@@ -166,11 +170,11 @@ impl CliContext {
     /// Sends a request and decodes the response. Numbers in user-supplied JSON retain their full precision until
     /// [`Console`] prints them.
     pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, CliError> {
-        let mut answer = self.client.call(call.in_time_zone(units::time_zone())).await?;
-        if let Ok(Cow::Owned(escaped)) = std::str::from_utf8(&answer.body).map(big_numbers::escape_numbers) {
-            answer.body = escaped.into();
+        let mut response = self.client.call(call.in_time_zone(units::time_zone())).await?;
+        if let Ok(Cow::Owned(escaped)) = std::str::from_utf8(&response.body).map(big_numbers::escape_numbers) {
+            response.body = escaped.into();
         }
-        Ok(answer.json()?)
+        Ok(response.json()?)
     }
 
     /// Applies `--local` to `call`.

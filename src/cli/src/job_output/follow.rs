@@ -83,6 +83,7 @@ async fn follow_until_settled(context: &CliContext, id: u64, selection: &OutputF
             poll_timeout = if job.status.is_executing() { LIVE_POLL } else { waiting::LONG_POLL_TIMEOUT };
         }
 
+        // A full page of log lines may be followed by more, even if the job has settled.
         let is_log_complete = response.log.len() < LOG_LINES_MAX;
         match response.job {
             Some(job) if job.status.is_settled() && is_log_complete => {
@@ -92,6 +93,7 @@ async fn follow_until_settled(context: &CliContext, id: u64, selection: &OutputF
             job => blockers.warn(context, id, job.as_ref()).await?,
         }
 
+        // Output has its own requests, so the poll is short while the job runs, and shorter while it writes a lot.
         let is_running = poll_timeout != waiting::LONG_POLL_TIMEOUT;
         if is_running {
             let bytes = follower.print_live(context, id).await?;
@@ -206,12 +208,12 @@ impl<'a> OutputFollower<'a> {
 
     /// Skips all but the last lines of the existing output.
     async fn begin_with_last_lines(&mut self, context: &CliContext, id: u64, lines: u64) -> Result<(), CliError> {
-        let stream = |name, of| output_reader::OutputStream { job: id, of, name };
-        let of = self.selection.attempt();
-        let (stdout, attempt) = self.last_lines(context, stream(StreamName::Stdout, of), lines).await?;
-        let of = attempt.unwrap_or(of);
-        let (stderr, other) = self.last_lines(context, stream(StreamName::Stderr, of), lines).await?;
-        self.begins = attempt.or(other).map(|of| (of, [stdout, stderr]));
+        let stream = |name, attempt_ref| output_reader::OutputStream { job: id, attempt_ref, name };
+        let attempt_ref = self.selection.attempt();
+        let (stdout, attempt) = self.last_lines(context, stream(StreamName::Stdout, attempt_ref), lines).await?;
+        let attempt_ref = attempt.unwrap_or(attempt_ref);
+        let (stderr, other) = self.last_lines(context, stream(StreamName::Stderr, attempt_ref), lines).await?;
+        self.begins = attempt.or(other).map(|attempt_ref| (attempt_ref, [stdout, stderr]));
         Ok(())
     }
 
@@ -283,35 +285,38 @@ impl<'a> OutputFollower<'a> {
         Ok(())
     }
 
-    fn is_selected(&self, of: AttemptRef) -> bool {
+    fn is_selected(&self, attempt_ref: AttemptRef) -> bool {
         let OutputFilter { op, attempt, .. } = self.selection;
-        let is_late_enough = self.begins.is_none_or(|(first, _)| of.sort_key(&first).is_ge());
-        is_late_enough && (op.is_none() || *op == of.op) && (attempt.is_none() || *attempt == of.number)
+        let is_late_enough = self.begins.is_none_or(|(first, _)| attempt_ref.sort_key(&first).is_ge());
+        is_late_enough
+            && (op.is_none() || *op == attempt_ref.op)
+            && (attempt.is_none() || *attempt == attempt_ref.number)
     }
 
     async fn print(
         &mut self,
         context: &CliContext,
         id: u64,
-        of: AttemptRef,
+        attempt_ref: AttemptRef,
         output: &AttemptOutput,
     ) -> Result<u64, CliError> {
-        if context.output.is_json() || self.ended.contains(&of.lease) || !self.is_selected(of) {
+        if context.output.is_json() || self.ended.contains(&attempt_ref.lease) || !self.is_selected(attempt_ref) {
             return Ok(0);
         }
 
-        let begins = self.begins.filter(|(first, _)| first.sort_key(&of).is_eq()).map_or([0; 2], |(_, begins)| begins);
+        let begins =
+            self.begins.filter(|(first, _)| first.sort_key(&attempt_ref).is_eq()).map_or([0; 2], |(_, begins)| begins);
         let selection = self.selection;
         let mut printer =
-            self.running.remove(&of.lease).unwrap_or_else(|| AttemptPrinter::new(context, selection, begins));
+            self.running.remove(&attempt_ref.lease).unwrap_or_else(|| AttemptPrinter::new(context, selection, begins));
         let bytes_before = printer.bytes();
 
         for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
             let (window, total) = output.window(name);
-            let is_uncounted = output.0.complete && total.is_none() && of.lease.is_some();
+            let is_uncounted = output.0.complete && total.is_none() && attempt_ref.lease.is_some();
             let may_have_gap = printer.stream(name).has_gap(window, total) || is_uncounted;
             if !self.is_without_files && may_have_gap {
-                let stream = output_reader::OutputStream { job: id, of, name };
+                let stream = output_reader::OutputStream { job: id, attempt_ref, name };
                 if print_stored_output(context, &stream, &mut printer, total, output.0.complete).await? {
                     continue;
                 }
@@ -323,7 +328,7 @@ impl<'a> OutputFollower<'a> {
         }
 
         let bytes = printer.bytes() - bytes_before;
-        self.running.insert(of.lease, printer);
+        self.running.insert(attempt_ref.lease, printer);
         Ok(bytes)
     }
 

@@ -112,14 +112,14 @@ struct ReadAhead {
 impl ReadAhead {
     async fn fetch(context: &CliContext, id: u64, selection: &OutputFilter) -> Self {
         let mut chunks = VecDeque::new();
-        let mut of = selection.attempt();
+        let mut attempt_ref = selection.attempt();
         for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
-            let stream = OutputStream { job: id, of, name };
+            let stream = OutputStream { job: id, attempt_ref, name };
             let chunk = stream.read(context, ByteRange::Between(0, READ_AHEAD_BYTES)).await;
             let attempt = chunk.as_ref().ok().and_then(StreamChunk::attempt);
             chunks.push_back(chunk);
             let Some(attempt) = attempt else { return Self { chunks, job: None } };
-            of = attempt;
+            attempt_ref = attempt;
         }
 
         let is_silent = chunks.iter().any(|chunk| matches!(chunk, Ok(StreamChunk::Empty { .. })));
@@ -139,7 +139,7 @@ async fn print(
     head: Option<u64>,
     mut ahead: ReadAhead,
 ) -> Result<(), CliError> {
-    let mut stream = OutputStream { job: id, of: selection.attempt(), name: StreamName::Stdout };
+    let mut stream = OutputStream { job: id, attempt_ref: selection.attempt(), name: StreamName::Stdout };
     let mut is_silent = false;
     let mut has_output = false;
     let mut absent = None;
@@ -147,13 +147,13 @@ async fn print(
         stream.name = name;
         let first = ahead.chunks.pop_front().transpose()?;
         let printed = print_stream(context, stream, first, selection, head, &mut absent).await?;
-        let (of, end) = match printed {
-            Printed::Attempt(of, end) => (of, end),
-            Printed::NoAttempt => return Box::pin(print_without_attempt(context, id, selection, head)).await,
-            Printed::Done => return Ok(()),
+        let (attempt_ref, end) = match printed {
+            StreamOutcome::Attempt(attempt_ref, end) => (attempt_ref, end),
+            StreamOutcome::NoAttempt => return Box::pin(print_without_attempt(context, id, selection, head)).await,
+            StreamOutcome::Done => return Ok(()),
         };
         // Read both streams from the same attempt, even if a new attempt starts in between.
-        stream.of = of;
+        stream.attempt_ref = attempt_ref;
         is_silent |= end == 0;
         has_output |= end > 0;
     }
@@ -220,7 +220,7 @@ async fn print_job_log(
 }
 
 /// The outcome of printing one stream.
-enum Printed {
+enum StreamOutcome {
     /// The attempt that was printed, and the final offset.
     Attempt(AttemptRef, u64),
     NoAttempt,
@@ -236,9 +236,9 @@ async fn print_stream(
     selection: &OutputFilter,
     head: Option<u64>,
     absent: &mut Option<String>,
-) -> Result<Printed, CliError> {
+) -> Result<StreamOutcome, CliError> {
     let mut sink = LineSink::new(context, stream.name, selection, head);
-    stream.of = first.as_ref().and_then(StreamChunk::attempt).unwrap_or(stream.of);
+    stream.attempt_ref = first.as_ref().and_then(StreamChunk::attempt).unwrap_or(stream.attempt_ref);
 
     // With a pattern, the last matches can be anywhere in the stream, so the sink selects them instead.
     let mut offset = 0;
@@ -256,7 +256,7 @@ async fn print_stream(
 
     loop {
         // Pin the attempt, because a new attempt can start between reads.
-        stream.of = attempt.unwrap_or(stream.of);
+        stream.attempt_ref = attempt.unwrap_or(stream.attempt_ref);
         let chunk = match first.take() {
             Some(chunk) => chunk,
             None => stream.read(context, ByteRange::From(offset)).await?,
@@ -265,24 +265,28 @@ async fn print_stream(
         match chunk {
             StreamChunk::Unsupported => {
                 print_excerpt(context, stream.job).await?;
-                return Ok(Printed::Done);
+                return Ok(StreamOutcome::Done);
             }
-            StreamChunk::Empty { of, absent: members, .. } => {
+            StreamChunk::Empty { attempt_ref, absent: members, .. } => {
                 *absent = members.or(absent.take());
                 sink.finish()?;
-                return Ok(attempt.or(of).map_or(Printed::Done, |of| Printed::Attempt(of, offset)));
+                return Ok(attempt
+                    .or(attempt_ref)
+                    .map_or(StreamOutcome::Done, |attempt_ref| StreamOutcome::Attempt(attempt_ref, offset)));
             }
-            StreamChunk::Bytes { of: None, .. } => return Ok(Printed::NoAttempt),
-            StreamChunk::Bytes { begins, bytes, total, of, absent: members } => {
+            StreamChunk::Bytes { attempt_ref: None, .. } => return Ok(StreamOutcome::NoAttempt),
+            StreamChunk::Bytes { begins, bytes, total, attempt_ref, absent: members } => {
                 *absent = members.or(absent.take());
                 report_gap(&mut sink, selection, offset, begins)?;
                 sink.put(&bytes)?;
                 offset = begins + bytes.len() as u64;
-                attempt = of;
+                attempt = attempt_ref;
 
                 if total.is_some_and(|total| offset >= total) || sink.is_done() {
                     sink.finish()?;
-                    return Ok(attempt.map_or(Printed::Done, |of| Printed::Attempt(of, offset)));
+                    return Ok(
+                        attempt.map_or(StreamOutcome::Done, |attempt_ref| StreamOutcome::Attempt(attempt_ref, offset))
+                    );
                 }
             }
         }

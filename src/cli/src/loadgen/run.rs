@@ -150,6 +150,13 @@ fn cpu_time() -> Duration {
     Duration::from_micros(micros(usage.user_time()) + micros(usage.system_time()))
 }
 
+/// What a request does after it has finished its jobs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AfterFinish {
+    Nothing,
+    Claim,
+}
+
 struct LoadLoop<'a> {
     run: LoadRun<'a>,
     client: LoopClient<'a>,
@@ -211,7 +218,7 @@ impl<'a> LoadLoop<'a> {
                 granted.lease.inspect(|lease| self.record(granted.job.id, started_at, Operation::Grant(*lease)));
             }
 
-            self.finish(&claimed.jobs, false).await?;
+            self.finish(&claimed.jobs, AfterFinish::Nothing).await?;
             self.samples.record_round(self.run.window, began);
         }
         Ok(())
@@ -223,10 +230,10 @@ impl<'a> LoadLoop<'a> {
         while !self.run.is_over() {
             let began = Instant::now();
             self.submit(0).await?;
-            grants = self.finish(&grants, true).await?;
+            grants = self.finish(&grants, AfterFinish::Claim).await?;
             self.samples.record_round(self.run.window, began);
         }
-        self.finish(&grants, false).await.map(drop)
+        self.finish(&grants, AfterFinish::Nothing).await.map(drop)
     }
 
     async fn repeat_read(&mut self) -> Result<(), LoadError> {
@@ -275,8 +282,8 @@ impl<'a> LoadLoop<'a> {
         Ok(())
     }
 
-    /// Finishes jobs with success. With `take_next`, claims in the same request and returns the claimed jobs.
-    async fn finish(&mut self, grant: &[ClaimedJob], take_next: bool) -> Result<Vec<ClaimedJob>, LoadError> {
+    /// Finishes jobs with success. Returns the jobs that the same request claims, if any.
+    async fn finish(&mut self, grant: &[ClaimedJob], next: AfterFinish) -> Result<Vec<ClaimedJob>, LoadError> {
         let items: Vec<_> = grant
             .iter()
             .filter_map(|grant| Some((grant.job.id, grant.lease?)))
@@ -284,13 +291,13 @@ impl<'a> LoadLoop<'a> {
                 json!({ "job": job, "lease": lease, "do": "finish", "outcome": LeaseItem::SUCCESS, "exit_code": 0 })
             })
             .collect();
-        if items.is_empty() && !take_next {
+        if items.is_empty() && next == AfterFinish::Nothing {
             return Ok(Vec::new());
         }
 
         let finished = items.len() as u64;
         let mut request = json!({ "items": items });
-        if take_next {
+        if next == AfterFinish::Claim {
             request["claim"] = self.run.requests.claim(self.batch);
         }
         let started_at = self.now();

@@ -17,13 +17,13 @@ pub fn is_interactive() -> bool {
 }
 
 /// Prompts with `cancel 230 jobs? [y/N]`. If the user declines, reports that nothing was changed.
-pub fn confirm_jobs(context: &CliContext, what: &str, jobs: u64) -> Result<bool, CliError> {
-    confirm_prompt(context, &format!("{} {}", sanitize(what), pluralize(jobs, "job")))
+pub fn confirm_jobs(context: &CliContext, action: &str, jobs: u64) -> Result<bool, CliError> {
+    confirm_prompt(context, &format!("{} {}", sanitize(action), pluralize(jobs, "job")))
 }
 
-/// Like `agrees`, but prompts with `WHAT? [y/N]`.
-pub fn confirm_prompt(context: &CliContext, what: &str) -> Result<bool, CliError> {
-    write!(io::stderr(), "{what}? [y/N] ")?;
+/// Like [`confirm_jobs`], but prompts with `QUESTION? [y/N]`.
+pub fn confirm_prompt(context: &CliContext, question: &str) -> Result<bool, CliError> {
+    write!(io::stderr(), "{question}? [y/N] ")?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
     if !answer.ends_with('\n') {

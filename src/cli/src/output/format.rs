@@ -150,8 +150,8 @@ pub fn relative_time(at: u64, now: u64) -> String {
 }
 
 /// `1 job`, `3 jobs`.
-pub fn pluralize(number: u64, one: &str) -> String {
-    if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
+pub fn pluralize(number: u64, singular: &str) -> String {
+    if number == 1 { format!("1 {singular}") } else { format!("{number} {singular}s") }
 }
 
 /// Draws a bar and a percentage, such as `██████░░░░  60%`. Rounds down, so that only complete work shows 100%.

@@ -101,10 +101,12 @@ pub fn is_human_requested() -> bool {
 impl Console {
     pub fn detect(json: bool) -> Self {
         let terminal = io::stdout().is_terminal();
-        let format = match (json, terminal || is_human_requested()) {
-            (true, _) => OutputFormat::Json,
-            (false, true) => OutputFormat::Table,
-            (false, false) => OutputFormat::Plain,
+        let format = if json {
+            OutputFormat::Json
+        } else if terminal || is_human_requested() {
+            OutputFormat::Table
+        } else {
+            OutputFormat::Plain
         };
         let color = ColorWhen::Auto.is_enabled(terminal);
         Self { format, color, progress: io::stderr().is_terminal(), waits_for_reader: true }
@@ -261,8 +263,8 @@ impl Console {
     }
 
     /// Reports that one item (`job 17`, `line 3`) was rejected. The command continues with the other items.
-    pub fn report_rejection(&self, what: &'static str, number: u64, error: &ErrorBody) {
-        self.stderr_line(&json!({ what: number, "error": error }), &format!("{what} {number}: {}", error.message));
+    pub fn report_rejection(&self, label: &'static str, number: u64, error: &ErrorBody) {
+        self.stderr_line(&json!({ label: number, "error": error }), &format!("{label} {number}: {}", error.message));
     }
 
     /// Prints why the command failed. This is the last line on standard error.
@@ -287,21 +289,21 @@ impl Console {
     }
 
     /// Returns a progress bar with an ETA, for work that advances steadily. `length` is `None` if the total is unknown.
-    pub fn progress(&self, length: Option<u64>, what: &'static str) -> ProgressBar {
+    pub fn progress(&self, length: Option<u64>, label: &'static str) -> ProgressBar {
         match length {
-            Some(length) => self.bar(ProgressBar::new(length), "{msg} {bar:32} {human_pos}/{human_len}{left}", what),
-            None => self.bar(ProgressBar::new_spinner(), "{msg} {human_pos}", what),
+            Some(length) => self.bar(ProgressBar::new(length), "{msg} {bar:32} {human_pos}/{human_len}{left}", label),
+            None => self.bar(ProgressBar::new_spinner(), "{msg} {human_pos}", label),
         }
     }
 
     /// Returns a progress bar for awaited jobs. The bar has no ETA, because finished jobs do not predict the duration
     /// of the remaining jobs.
-    pub fn job_progress(&self, count: u64, what: &'static str) -> ProgressBar {
-        self.bar(ProgressBar::new(count), "{msg} {bar:32} {human_pos}/{human_len}  {elapsed}", what)
+    pub fn job_progress(&self, count: u64, label: &'static str) -> ProgressBar {
+        self.bar(ProgressBar::new(count), "{msg} {bar:32} {human_pos}/{human_len}  {elapsed}", label)
     }
 
     /// Shows the bar on a terminal only.
-    fn bar(&self, bar: ProgressBar, template: &str, what: &'static str) -> ProgressBar {
+    fn bar(&self, bar: ProgressBar, template: &str, label: &'static str) -> ProgressBar {
         if !self.progress || self.is_json() {
             return ProgressBar::hidden();
         }
@@ -311,7 +313,7 @@ impl Console {
             let _drawn = left.map(|left| write!(into, "  about {} left", units::format_duration(left)));
         };
         let style = ProgressStyle::with_template(template).expect("the templates above are valid");
-        let bar = bar.with_style(style.with_key("left", write_left)).with_message(what);
+        let bar = bar.with_style(style.with_key("left", write_left)).with_message(label);
         // Redraws the bar each second. Otherwise it would keep showing the estimate of the last step.
         bar.enable_steady_tick(Duration::from_secs(1));
         bar
@@ -333,8 +335,8 @@ pub fn stdout_error(error: io::Error) -> io::Error {
 const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
 
 /// Estimates the remaining time from the elapsed time. The estimate grows while the work is stalled.
-fn time_left(elapsed: Duration, done: u64, of: u64) -> Option<Duration> {
-    let left = of.checked_sub(done).filter(|left| *left > 0)?;
+fn time_left(elapsed: Duration, done: u64, total: u64) -> Option<Duration> {
+    let left = total.checked_sub(done).filter(|left| *left > 0)?;
     let is_known = done > 0 && elapsed >= ESTIMATE_AFTER;
     is_known.then(|| Duration::from_secs((elapsed.as_secs_f64() * left as f64 / done as f64).ceil() as u64))
 }
@@ -428,14 +430,14 @@ mod tests {
     #[test]
     fn time_left_is_estimated_from_progress() {
         let seconds = Duration::from_secs;
-        for (elapsed, done, of, left) in [
+        for (elapsed, done, total, left) in [
             (10, 250, 1000, Some(30)),
             (20, 250, 1000, Some(60)),
             (1, 250, 1000, None),
             (10, 0, 1000, None),
             (10, 1000, 1000, None),
         ] {
-            assert_eq!(time_left(seconds(elapsed), done, of), left.map(seconds), "{done} of {of} in {elapsed} s");
+            assert_eq!(time_left(seconds(elapsed), done, total), left.map(seconds), "{done} of {total} in {elapsed} s");
         }
     }
 

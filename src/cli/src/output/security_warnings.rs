@@ -58,7 +58,7 @@ mod tests {
             let status: ClusterStatus = serde_json::from_value(status(insecure_port, auth)).unwrap();
             let text = insecure_warning(&status).unwrap_or_default();
             assert!(text.contains(warning.unwrap_or_default()), "{status:?}: {text}");
-            assert!(text.is_empty() == warning.is_none(), "{status:?}: {text}");
+            assert_eq!(text.is_empty(), warning.is_none(), "{status:?}: {text}");
             let text = auth_summary(&status).unwrap_or_default();
             assert!(text.starts_with(summary.unwrap_or_default()), "{status:?}: {text}");
         }

@@ -22,7 +22,7 @@ pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String
     };
     let others = [(unchanged, "unchanged"), (refused, "rejected")];
     let others: Vec<String> =
-        others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")).collect();
+        others.iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}")).collect();
     if others.is_empty() { format!("{action}.") } else { format!("{action} ({}).", others.join(", ")) }
 }
 

@@ -104,7 +104,7 @@ fn job_candidates() -> Vec<CompletionCandidate> {
 fn fetch<T>(read: impl AsyncFnOnce(&CliContext) -> Result<T, CliError>) -> Option<T> {
     let cli = Cli::try_parse_from([NAME, "list"]).expect("a test parses it");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let context = CliContext::new(&cli.common, Console::detect(true));
+    let context = CliContext::new(&cli.global_args, Console::detect(true));
     let (Ok(runtime), Ok(context)) = (runtime, context) else { return None };
     let answer = async { tokio::time::timeout(REQUEST_TIMEOUT, read(&context)).await };
     runtime.block_on(answer).ok().and_then(Result::ok)

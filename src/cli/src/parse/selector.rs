@@ -150,11 +150,11 @@ impl SelectorArgs {
         self.property_count() > 0
     }
 
-    /// Splits the IDs into comma-separated chunks of at most `most`. Returns a single `None` if there are no IDs.
-    pub fn id_chunks(&self, most: usize) -> Vec<Option<String>> {
+    /// Splits the IDs into comma-separated chunks of at most `chunk_size`. Returns a single `None` if there are no IDs.
+    pub fn id_chunks(&self, chunk_size: usize) -> Vec<Option<String>> {
         match &*self.ids() {
             [] => vec![None],
-            ids => ids.chunks(most).map(|ids| Some(join_ids(ids))).collect(),
+            ids => ids.chunks(chunk_size).map(|ids| Some(join_ids(ids))).collect(),
         }
     }
 

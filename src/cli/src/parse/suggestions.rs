@@ -101,9 +101,9 @@ const MISSING_VERBS: [(&str, &[&str], &str); 10] = [
 
 /// Handles `raftq group delete nightly`.
 fn missing_verb_hint(words: &[OsString]) -> Option<String> {
-    MISSING_VERBS.iter().find_map(|(noun, verbs, meant)| {
+    MISSING_VERBS.iter().find_map(|(noun, verbs, suggestion)| {
         let verb = args_after_command(noun, words)?.first()?.to_str()?;
-        verbs.contains(&verb).then(|| format!("unknown command `{noun} {verb}`: {}", meant.replace("VERB", verb)))
+        verbs.contains(&verb).then(|| format!("unknown command `{noun} {verb}`: {}", suggestion.replace("VERB", verb)))
     })
 }
 
@@ -117,11 +117,11 @@ fn args_after_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsSt
 
 /// Suggests the equivalent raftq command, including the user's IDs so that the suggestion can be run as is.
 fn foreign_command_hint(word: &str, words: &[OsString]) -> Option<String> {
-    let (_, meant) = FOREIGN_COMMANDS.iter().find(|(name, _)| *name == word)?;
+    let (_, suggestion) = FOREIGN_COMMANDS.iter().find(|(name, _)| *name == word)?;
     let ids = words.iter().filter_map(|word| word.to_str()).filter(|word| word.parse::<u64>().is_ok());
     let ids = ids.collect::<Vec<_>>().join(" ");
-    let meant = if ids.is_empty() { (*meant).to_owned() } else { meant.replace("ID...", &ids) };
-    Some(format!("unknown command `{word}`: {meant}"))
+    let suggestion = if ids.is_empty() { (*suggestion).to_owned() } else { suggestion.replace("ID...", &ids) };
+    Some(format!("unknown command `{word}`: {suggestion}"))
 }
 
 /// Handles `raftq status 17`.
@@ -153,8 +153,8 @@ const CONCURRENCY_HINTS: [(&str, &str); 2] = [
 /// Handles `raftq worker --concurrency 4`.
 fn concurrency_hint(flag: &str, words: &[OsString]) -> Option<String> {
     let name = flag.split('=').next().filter(|name| *name == "--concurrency")?;
-    let (_, meant) = CONCURRENCY_HINTS.iter().find(|(command, _)| args_after_command(command, words).is_some())?;
-    Some(format!("unknown flag `{name}`: {meant}"))
+    let (_, suggestion) = CONCURRENCY_HINTS.iter().find(|(command, _)| args_after_command(command, words).is_some())?;
+    Some(format!("unknown flag `{name}`: {suggestion}"))
 }
 
 /// Handles `raftq priority 17 high`.
@@ -190,7 +190,8 @@ fn unknown_flag_hint(flag: &str, error: &clap::Error, words: &[OsString]) -> Opt
     if let Some(line) = line {
         return Some(quote(command, &line));
     }
-    let foreign = FOREIGN_FLAGS.iter().find(|(names, _)| names.contains(&name)).map(|(_, meant)| format!(": {meant}"));
+    let foreign =
+        FOREIGN_FLAGS.iter().find(|(names, _)| names.contains(&name)).map(|(_, suggestion)| format!(": {suggestion}"));
     let near = match error.get(ContextKind::SuggestedArg) {
         Some(ContextValue::String(near)) if !is_alias(near) => format!("; did you mean `{near}`?"),
         _ => format!("; see `raftq {command} --help`"),

@@ -21,40 +21,40 @@ pub struct CredentialStore(pub PathBuf);
 
 /// Fills in the servers, the CA and the token that the user has not specified. Afterward, `common.credentials` is the
 /// directory that has supplied them, if any.
-pub fn apply(common: &mut GlobalArgs) -> Result<(), CliError> {
-    let Some(directory) = select(common) else { return Ok(()) };
-    apply_connection(common, &directory)?;
+pub fn apply(global_args: &mut GlobalArgs) -> Result<(), CliError> {
+    let Some(directory) = select(global_args) else { return Ok(()) };
+    apply_connection(global_args, &directory)?;
 
     // A token that an earlier version stored for these servers is replaced only by another login.
-    let keeps_legacy_token = common.credentials.is_none()
+    let keeps_legacy_token = global_args.credentials.is_none()
         && !directory.is_from_login()
         && GlobalArgs::names_servers()
-        && token_source::has_legacy_token(&common.server);
-    if !token_source::is_specified(common) && !keeps_legacy_token {
-        common.token_file = Some(directory.token_path());
+        && token_source::has_legacy_token(&global_args.server);
+    if !token_source::is_specified(global_args) && !keeps_legacy_token {
+        global_args.token_file = Some(directory.token_path());
     }
-    common.credentials = Some(directory.path().to_owned());
+    global_args.credentials = Some(directory.path().to_owned());
     Ok(())
 }
 
 /// Like [`apply`], but uses the admin socket of this machine's node unless the user has chosen an identity.
-pub fn apply_or_use_socket(common: &mut GlobalArgs) -> Result<(), CliError> {
+pub fn apply_or_use_socket(global_args: &mut GlobalArgs) -> Result<(), CliError> {
     // The directory from `cluster init` is no choice, and it misses the rotations that others perform.
-    let has_identity = common.credentials.is_some()
-        || token_source::is_specified(common)
-        || token_source::has_legacy_token(&common.server)
-        || select(common).is_some_and(|directory| directory.is_from_login());
-    if !has_identity && let Some(socket) = admin_socket(common) {
-        common.server = vec![format!("unix:{}", socket.display())];
-        common.ca = None;
+    let has_identity = global_args.credentials.is_some()
+        || token_source::is_specified(global_args)
+        || token_source::has_legacy_token(&global_args.server)
+        || select(global_args).is_some_and(|directory| directory.is_from_login());
+    if !has_identity && let Some(socket) = admin_socket(global_args) {
+        global_args.server = vec![format!("unix:{}", socket.display())];
+        global_args.ca = None;
         return Ok(());
     }
-    apply(common)
+    apply(global_args)
 }
 
 /// Returns the directory that the user has named, that of the named servers, or the default one.
-pub fn select(common: &GlobalArgs) -> Option<CredentialsDir> {
-    if let Some(path) = &common.credentials {
+pub fn select(global_args: &GlobalArgs) -> Option<CredentialsDir> {
+    if let Some(path) = &global_args.credentials {
         return Some(CredentialsDir::new(path));
     }
     let store = CredentialStore::of_user()?;
@@ -62,30 +62,32 @@ pub fn select(common: &GlobalArgs) -> Option<CredentialsDir> {
         return Some(store.default_directory()).filter(CredentialsDir::has_token);
     }
 
-    let ca = common.ca.as_ref().map(|path| small_file::read_to_string(path).unwrap_or_default());
-    let usable = store.directories().into_iter().filter(|directory| is_for(directory, &common.server, ca.as_deref()));
+    let ca = global_args.ca.as_ref().map(|path| small_file::read_to_string(path).unwrap_or_default());
+    let usable =
+        store.directories().into_iter().filter(|directory| is_for(directory, &global_args.server, ca.as_deref()));
     // A restored copy can have its original's CA, so a login at the address takes precedence.
-    usable.min_by_key(|directory| !common.server.iter().any(|server| directory.knows(server)))
+    usable.min_by_key(|directory| !global_args.server.iter().any(|server| directory.knows(server)))
 }
 
 /// Fills in the servers and the CA.
-pub fn apply_connection(common: &mut GlobalArgs, directory: &CredentialsDir) -> Result<(), CliError> {
+pub fn apply_connection(global_args: &mut GlobalArgs, directory: &CredentialsDir) -> Result<(), CliError> {
     if !GlobalArgs::names_servers() {
         // Without `http://`, a CA turns on TLS for a cluster that had none at the login.
-        common.server = directory.servers()?.iter().map(|server| server.trim_start_matches(HTTP).to_owned()).collect();
+        global_args.server =
+            directory.servers()?.iter().map(|server| server.trim_start_matches(HTTP).to_owned()).collect();
     }
 
     match directory.scheme() {
         Some(HTTPS) => {
-            let without_scheme = common.server.iter_mut().filter(|server| !server.contains('/'));
+            let without_scheme = global_args.server.iter_mut().filter(|server| !server.contains('/'));
             without_scheme.for_each(|server| server.insert_str(0, HTTPS));
         }
         Some(_) => {}
         None => {
             // The directory's file follows rotations, so it replaces a copy of the same CAs.
             let is_copy = |path: &PathBuf| small_file::read_to_string(path).is_ok_and(|ca| directory.trusts_all(&ca));
-            if common.ca.as_ref().is_none_or(|path| directory.has_cluster_ca() && is_copy(path)) {
-                common.ca = Some(directory.ca_path());
+            if global_args.ca.as_ref().is_none_or(|path| directory.has_cluster_ca() && is_copy(path)) {
+                global_args.ca = Some(directory.ca_path());
             }
         }
     }
@@ -136,7 +138,7 @@ fn is_for(directory: &CredentialsDir, servers: &[String], ca: Option<&str>) -> b
 
 /// Returns the socket of the packaged node, if the command is for that node and the user can connect.
 #[cfg(feature = "server")]
-fn admin_socket(common: &GlobalArgs) -> Option<PathBuf> {
+fn admin_socket(global_args: &GlobalArgs) -> Option<PathBuf> {
     use std::{os::unix::net::UnixStream, path::Path};
 
     use raftq_server::config::{Config, Overrides};
@@ -145,7 +147,7 @@ fn admin_socket(common: &GlobalArgs) -> Option<PathBuf> {
     if GlobalArgs::names_servers() {
         // A node that issues its own certificates would reject the command at its address. Other nodes might not.
         let own_address = Authority::parse(config.advertise.api.as_str());
-        let is_named = matches!(&common.server[..], [server] if Authority::parse(server) == own_address);
+        let is_named = matches!(&global_args.server[..], [server] if Authority::parse(server) == own_address);
         if !is_named || !config.data_dir.join("pki").exists() {
             return None;
         }

@@ -66,10 +66,15 @@ impl ReachedCluster {
         Ok(Self {
             trust: answer.json()?,
             id: index.and_then(|index| index.rsplit_once('.')).map(|(cluster, _)| cluster.to_owned()),
-            configured: client.servers().split(", ").map(str::to_owned).collect(),
+            configured: configured_servers(client),
             responder: client.current(),
         })
     }
+}
+
+/// Returns the node addresses with which `client` was created.
+pub fn configured_servers(client: &Client) -> Vec<String> {
+    client.servers().split(", ").map(str::to_owned).collect()
 }
 
 /// Returns the part of a token that the cluster stores.

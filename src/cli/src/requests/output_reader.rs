@@ -59,7 +59,7 @@ impl AttemptRef {
 #[derive(Clone, Copy, Debug)]
 pub struct OutputStream {
     pub job: u64,
-    pub of: AttemptRef,
+    pub attempt_ref: AttemptRef,
     pub name: StreamName,
 }
 
@@ -74,11 +74,11 @@ pub enum ByteRange {
 
 #[derive(Debug)]
 pub enum StreamChunk {
-    /// Contiguous bytes starting at `begins`. `total` is the length of a complete stream. `of` is `None` if the job has
+    /// Contiguous bytes starting at `begins`. `total` is the length of a complete stream. `attempt_ref` is `None` if the job has
     /// not run. `absent` lists the members that may have missing parts of the stream.
-    Bytes { begins: u64, bytes: Bytes, total: Option<u64>, of: Option<AttemptRef>, absent: Option<String> },
+    Bytes { begins: u64, bytes: Bytes, total: Option<u64>, attempt_ref: Option<AttemptRef>, absent: Option<String> },
     /// The range is currently empty. `next` is the offset of the first stored byte after the range.
-    Empty { of: Option<AttemptRef>, next: Option<u64>, absent: Option<String> },
+    Empty { attempt_ref: Option<AttemptRef>, next: Option<u64>, absent: Option<String> },
     /// The cluster's version does not store full output.
     Unsupported,
 }
@@ -87,7 +87,7 @@ impl StreamChunk {
     /// Returns the attempt that the chunk belongs to, if there is one.
     pub fn attempt(&self) -> Option<AttemptRef> {
         match self {
-            Self::Bytes { of, .. } | Self::Empty { of, .. } => *of,
+            Self::Bytes { attempt_ref, .. } | Self::Empty { attempt_ref, .. } => *attempt_ref,
             Self::Unsupported => None,
         }
     }
@@ -95,11 +95,11 @@ impl StreamChunk {
     /// Trims a stream's first chunk to the last `lines` lines. Returns `None` if the chunk is only part of the stream.
     pub fn into_last_lines(self, lines: u64) -> Option<Self> {
         match self {
-            Self::Bytes { begins: 0, bytes, total, of, absent } if total == Some(bytes.len() as u64) => {
+            Self::Bytes { begins: 0, bytes, total, attempt_ref, absent } if total == Some(bytes.len() as u64) => {
                 let from_end = bytes.split_inclusive(|byte| *byte == b'\n').rev();
                 let length: usize = from_end.take(usize::try_from(lines).unwrap_or(usize::MAX)).map(<[u8]>::len).sum();
                 let start = bytes.len() - length;
-                Some(Self::Bytes { begins: start as u64, bytes: bytes.slice(start..), total, of, absent })
+                Some(Self::Bytes { begins: start as u64, bytes: bytes.slice(start..), total, attempt_ref, absent })
             }
             Self::Bytes { .. } => None,
             Self::Empty { .. } | Self::Unsupported => Some(self),
@@ -117,13 +117,13 @@ impl OutputStream {
     }
 
     async fn fetch(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
-        if self.of.lease.is_some() {
-            let outcome = self.send_request(context, [("lease", self.of.lease)], range).await;
+        if self.attempt_ref.lease.is_some() {
+            let outcome = self.send_request(context, [("lease", self.attempt_ref.lease)], range).await;
             if !outcome.as_ref().is_err_and(|failure| rejects_field(failure, "lease")) {
                 return outcome;
             }
         }
-        self.send_request(context, [("op", self.of.op), ("attempt", self.of.number)], range).await
+        self.send_request(context, [("op", self.attempt_ref.op), ("attempt", self.attempt_ref.number)], range).await
     }
 
     async fn send_request(
@@ -176,9 +176,9 @@ pub async fn find_last_lines(
             Some(end) => ByteRange::Between(end.saturating_sub(CHUNK_BYTES), end),
             None => ByteRange::Last(CHUNK_BYTES),
         };
-        let (start, bytes, of) = match stream.read(context, range).await? {
-            StreamChunk::Bytes { begins, bytes, of, .. } => (begins, bytes, of),
-            StreamChunk::Empty { of, .. } => return Ok((scanned_from.unwrap_or(0), attempt.or(of))),
+        let (start, bytes, attempt_ref) = match stream.read(context, range).await? {
+            StreamChunk::Bytes { begins, bytes, attempt_ref, .. } => (begins, bytes, attempt_ref),
+            StreamChunk::Empty { attempt_ref, .. } => return Ok((scanned_from.unwrap_or(0), attempt.or(attempt_ref))),
             StreamChunk::Unsupported => return Ok((scanned_from.unwrap_or(0), attempt)),
         };
 
@@ -191,8 +191,8 @@ pub async fn find_last_lines(
         }
 
         // The next chunk must come from the same attempt.
-        attempt = attempt.or(of);
-        stream.of = of.unwrap_or(stream.of);
+        attempt = attempt.or(attempt_ref);
+        stream.attempt_ref = attempt_ref.unwrap_or(stream.attempt_ref);
 
         // A newline at the end of the stream starts no line.
         let is_last_byte = |index: usize| scanned_from.is_none() && index + 1 == bytes.len();
@@ -222,16 +222,16 @@ pub async fn find_last_matches(
     let mut attempt = None;
     loop {
         match stream.read(context, ByteRange::From(matches.at)).await? {
-            StreamChunk::Bytes { begins, bytes, total, of: Some(of), .. } => {
+            StreamChunk::Bytes { begins, bytes, total, attempt_ref: Some(attempt_ref), .. } => {
                 matches.scan(begins, &bytes, lines, pattern);
-                attempt = Some(of);
-                stream.of = of;
+                attempt = Some(attempt_ref);
+                stream.attempt_ref = attempt_ref;
                 if total.is_some_and(|total| matches.at >= total) {
                     matches.finish_line(lines, pattern);
                     return Ok((matches.start_offset(), attempt));
                 }
             }
-            StreamChunk::Empty { of, .. } => return Ok((matches.start_offset(), attempt.or(of))),
+            StreamChunk::Empty { attempt_ref, .. } => return Ok((matches.start_offset(), attempt.or(attempt_ref))),
             StreamChunk::Bytes { .. } | StreamChunk::Unsupported => return Ok((matches.start_offset(), attempt)),
         }
     }
@@ -283,8 +283,8 @@ impl MatchOffsets {
 fn chunk_from_error(error: &ErrorBody) -> StreamChunk {
     let number = |name: &str| error.details.get(name).and_then(serde_json::Value::as_u64);
     let absent = error.details.get("unasked").and_then(serde_json::Value::as_str).map(str::to_owned);
-    let of = AttemptRef { op: number("op"), number: number("attempt"), lease: number("lease") };
-    StreamChunk::Empty { of: of.number.map(|_| of), next: number("next"), absent }
+    let attempt_ref = AttemptRef { op: number("op"), number: number("attempt"), lease: number("lease") };
+    StreamChunk::Empty { attempt_ref: attempt_ref.number.map(|_| attempt_ref), next: number("next"), absent }
 }
 
 /// Reports which nodes may have a job's missing output. `members` uses the nodes' format: `2,3`.
@@ -298,8 +298,9 @@ pub fn warn_unreachable_members(context: &CliContext, job: u64, members: &str) {
 fn chunk_from_response(response: Answer) -> StreamChunk {
     let header = |name: &str| response.headers.get(name).and_then(|value| value.to_str().ok());
     let lease = header("raftq-lease").and_then(|lease| lease.parse().ok());
-    let numbers = header("raftq-attempt").and_then(|of| of.split_once('.'));
-    let of = numbers.map(|(op, number)| AttemptRef { op: op.parse().ok(), number: number.parse().ok(), lease });
+    let numbers = header("raftq-attempt").and_then(|value| value.split_once('.'));
+    let attempt_ref =
+        numbers.map(|(op, number)| AttemptRef { op: op.parse().ok(), number: number.parse().ok(), lease });
     // Without this header, the response is the entire stream: the stream is empty, or a proxy dropped the range.
     let place = header("content-range").and_then(|range| range.strip_prefix("bytes ")?.split_once('/'));
     let begins = place.and_then(|(range, _)| range.split('-').next()?.parse().ok()).unwrap_or(0);
@@ -308,7 +309,7 @@ fn chunk_from_response(response: Answer) -> StreamChunk {
         None => Some(response.body.len() as u64),
     };
     let absent = header("raftq-unasked").map(str::to_owned);
-    StreamChunk::Bytes { begins, bytes: response.body, total, of, absent }
+    StreamChunk::Bytes { begins, bytes: response.body, total, attempt_ref, absent }
 }
 
 #[cfg(test)]
@@ -318,7 +319,8 @@ mod tests {
     #[test]
     fn into_last_lines_trims_only_a_complete_stream() {
         let last_lines = |text: &'static str, total, lines| {
-            let chunk = StreamChunk::Bytes { begins: 0, bytes: Bytes::from(text), total, of: None, absent: None };
+            let chunk =
+                StreamChunk::Bytes { begins: 0, bytes: Bytes::from(text), total, attempt_ref: None, absent: None };
             match chunk.into_last_lines(lines) {
                 Some(StreamChunk::Bytes { begins, bytes, .. }) => Some((begins, bytes)),
                 _ => None,

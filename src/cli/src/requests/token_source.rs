@@ -20,13 +20,13 @@ const ABSENT: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 
 /// The token of a command, from the first of: `--token-file` or RAFTQ_TOKEN_FILE, RAFTQ_TOKEN, `raftq login`.
-pub fn find(common: &GlobalArgs) -> Result<Option<Secret>, CliError> {
-    Ok(find_with_source(common)?.map(|(secret, _)| secret))
+pub fn find(global_args: &GlobalArgs) -> Result<Option<Secret>, CliError> {
+    Ok(find_with_source(global_args)?.map(|(secret, _)| secret))
 }
 
 /// Returns whether a flag or a variable provides the token.
-pub fn is_specified(common: &GlobalArgs) -> bool {
-    common.token_file.is_some() || std::env::var_os(VARIABLE).is_some()
+pub fn is_specified(global_args: &GlobalArgs) -> bool {
+    global_args.token_file.is_some() || std::env::var_os(VARIABLE).is_some()
 }
 
 /// Returns whether `credentials.toml` has a token for one of the servers.
@@ -36,10 +36,10 @@ pub fn has_legacy_token(servers: &[String]) -> bool {
 }
 
 /// Adds the token's source to an authentication error, because a stale variable is the usual cause.
-pub fn add_source_hint(failure: CliError, common: &GlobalArgs) -> CliError {
+pub fn add_source_hint(failure: CliError, global_args: &GlobalArgs) -> CliError {
     match failure {
         CliError::Client(ClientError::Refused(error)) if error.code == ErrorCode::Unauthorized => {
-            let source = find_with_source(common).ok().flatten().map(|(_, source)| source);
+            let source = find_with_source(global_args).ok().flatten().map(|(_, source)| source);
             let hint = source.map(|source| format!(" (the token is from {source})")).unwrap_or_default();
             CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &hint, ..error }))
         }
@@ -47,8 +47,8 @@ pub fn add_source_hint(failure: CliError, common: &GlobalArgs) -> CliError {
     }
 }
 
-fn find_with_source(common: &GlobalArgs) -> Result<Option<(Secret, String)>, CliError> {
-    if let Some(path) = &common.token_file {
+fn find_with_source(global_args: &GlobalArgs) -> Result<Option<(Secret, String)>, CliError> {
+    if let Some(path) = &global_args.token_file {
         let text = small_file::read_to_string(path).map_err(|error| read_error(path, &error))?;
         return parse(&text, path.display().to_string()).map(Some);
     }
@@ -57,13 +57,13 @@ fn find_with_source(common: &GlobalArgs) -> Result<Option<(Secret, String)>, Cli
     }
     let Some(path) = store_path() else { return Ok(None) };
     let stored = read(&path)?;
-    let found = common.server.iter().find_map(|server| stored.get(server_key(server)));
+    let found = global_args.server.iter().find_map(|server| stored.get(server_key(server)));
     found.map(|text| parse(text, path.display().to_string())).transpose()
 }
 
 /// Returns a warning if other local users can read the token file.
-pub fn exposure_warning(common: &GlobalArgs) -> Option<String> {
-    let path = common.token_file.as_ref()?;
+pub fn exposure_warning(global_args: &GlobalArgs) -> Option<String> {
+    let path = global_args.token_file.as_ref()?;
     is_world_readable(path).then(|| {
         let path = path.display();
         format!("other users of this machine can read the token in {path}; run: chmod go-rwx {path}")

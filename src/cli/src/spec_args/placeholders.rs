@@ -92,7 +92,10 @@ pub fn suggestion(name: &str, known: &[String]) -> String {
     }
     let respelled = known.iter().find(|known| letters(known) == wanted).map(|known| format!("`{known}`"));
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    respelled.or_else(|| near(name, &known)).map(|meant| format!("; did you mean {meant}?")).unwrap_or_default()
+    respelled
+        .or_else(|| near(name, &known))
+        .map(|suggestion| format!("; did you mean {suggestion}?"))
+        .unwrap_or_default()
 }
 
 /// Returns the offset of each opening brace, and the text up to the next closing brace.

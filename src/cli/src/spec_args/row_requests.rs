@@ -68,15 +68,19 @@ impl JobArgs {
         let requests = [
             self.cores
                 .as_ref()
-                .and_then(|it| it.request("--cores", |text| units::parse_cores(text).map(Request::Cores))),
-            self.ram.as_ref().and_then(|it| it.request("--ram", |text| units::parse_size(text).map(Request::Ram))),
-            self.disk.as_ref().and_then(|it| it.request("--disk", |text| units::parse_size(text).map(Request::Disk))),
-            self.time.as_ref().and_then(|it| it.request("--time", |text| TimeEstimate::parse(text).map(Request::Time))),
-            self.time_limit.as_ref().and_then(|it| it.request("--time-limit", parse_time_limit)),
-            self.ram_limit.as_ref().and_then(|it| it.request("--ram-limit", parse_ram_limit)),
-            self.gpus.as_ref().and_then(|it| it.request("--gpus", parse_gpus)),
+                .and_then(|flag| flag.request("--cores", |text| units::parse_cores(text).map(Request::Cores))),
+            self.ram.as_ref().and_then(|flag| flag.request("--ram", |text| units::parse_size(text).map(Request::Ram))),
+            self.disk
+                .as_ref()
+                .and_then(|flag| flag.request("--disk", |text| units::parse_size(text).map(Request::Disk))),
+            self.time
+                .as_ref()
+                .and_then(|flag| flag.request("--time", |text| TimeEstimate::parse(text).map(Request::Time))),
+            self.time_limit.as_ref().and_then(|flag| flag.request("--time-limit", parse_time_limit)),
+            self.ram_limit.as_ref().and_then(|flag| flag.request("--ram-limit", parse_ram_limit)),
+            self.gpus.as_ref().and_then(|flag| flag.request("--gpus", parse_gpus)),
         ];
-        let named = self.resource.iter().map(|it| it.request("--resource", parse_resource));
+        let named = self.resource.iter().map(|flag| flag.request("--resource", parse_resource));
         requests.into_iter().chain(named).flatten().collect()
     }
 }
@@ -97,7 +101,11 @@ impl Request {
             Self::Time(time) => spec.needs.get_or_insert_default().time_s = time.whole_seconds(),
             Self::TimeLimit(limit) => spec.timeout_s = Some(seconds(limit)),
             Self::RamLimit(size) => spec.max_ram_mb = Some(size.megabytes),
-            Self::Resource(name, amount) => spec.resources.extend((amount.milli > 0).then(|| (name.into(), amount))),
+            Self::Resource(name, amount) => {
+                if amount.milli > 0 {
+                    spec.resources.insert(name.into(), amount);
+                }
+            }
         }
     }
 

@@ -202,10 +202,10 @@ fn limit_warnings(named: &[&str], known: &LimitListResponse) -> Vec<String> {
         .collect();
     let unknown = named.iter().filter(|name| !known.contains(name));
     let remark = |name: &str| {
-        let meant = near(name, &known).map(|meant| format!("; did you mean {meant}?"));
+        let suggestion = near(name, &known).map(|suggestion| format!("; did you mean {suggestion}?"));
         format!(
             "the limit group `{name}` does not exist, so it limits nothing; `raftq limit set {name} N` creates it{}",
-            meant.unwrap_or_default()
+            suggestion.unwrap_or_default()
         )
     };
     unknown.map(|name| remark(name)).collect()
@@ -274,7 +274,8 @@ mod tests {
         let awaited = |status: &str, accept| {
             dependency_warning(&sample(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
         };
-        let (ended, errors) = (FinalStatuses::default(), FinalStatuses { error: true, ..FinalStatuses::default() });
+        let ended = FinalStatuses::default();
+        let errors = FinalStatuses { error: true, ..FinalStatuses::default() };
 
         assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
         assert!(awaited("error", ended).contains("use -d 17:succeeded"));
@@ -286,9 +287,9 @@ mod tests {
         let known: LimitListResponse = serde_json::from_value(known).expect("a list of limits");
 
         let remarks = limit_warnings(&named.limits.iter().map(|name| &**name).collect::<Vec<_>>(), &known);
-        assert!(
-            matches!(&*remarks, [one] if one.contains("group `dbb` does not exist") && one.ends_with("did you mean `db`?"))
-        );
+        assert_eq!(remarks.len(), 1, "{remarks:?}");
+        assert!(remarks[0].contains("group `dbb` does not exist"), "{remarks:?}");
+        assert!(remarks[0].ends_with("did you mean `db`?"), "{remarks:?}");
     }
 
     #[test]

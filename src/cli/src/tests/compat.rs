@@ -60,7 +60,9 @@ fn describe_argument(argument: &Arg) -> impl Iterator<Item = String> {
     facts.extend(argument.get_short().map(|short| format!("-{short}")));
     let range = argument.get_num_args().expect("the tree is built");
     facts.extend((0..=2).filter(|count| (range.min_values()..=range.max_values()).contains(count)).map(describe_arity));
-    facts.extend(matches!(argument.get_action(), ArgAction::Append).then(|| "repeated".to_owned()));
+    if matches!(argument.get_action(), ArgAction::Append) {
+        facts.push("repeated".to_owned());
+    }
     facts.extend(argument.get_value_delimiter().map(|delimiter| format!("split at {delimiter}")));
     let written = |value: &std::ffi::OsStr| value.to_string_lossy().into_owned();
     facts.extend(argument.get_default_values().iter().map(|value| format!("default {}", written(value))));
@@ -68,7 +70,9 @@ fn describe_argument(argument: &Arg) -> impl Iterator<Item = String> {
     for value in argument.get_possible_values() {
         facts.extend(value.get_name_and_aliases().map(|name| format!("value {name}")));
     }
-    facts.extend(argument.is_required_set().then(|| REQUIRED.to_owned()));
+    if argument.is_required_set() {
+        facts.push(REQUIRED.to_owned());
+    }
     facts.into_iter()
 }
 

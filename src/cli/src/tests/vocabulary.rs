@@ -40,7 +40,9 @@ fn hidden_flags(command: &Command) -> Vec<String> {
     let mut hidden = Vec::new();
     for flag in command.get_arguments() {
         let Some(name) = flag.get_long() else { continue };
-        hidden.extend(flag.is_hide_set().then(|| format!("--{name}")));
+        if flag.is_hide_set() {
+            hidden.push(format!("--{name}"));
+        }
         hidden.extend(flag.get_all_aliases().unwrap_or_default().iter().map(|alias| format!("--{alias}")));
         for value in flag.get_possible_values() {
             hidden.extend(value.get_name_and_aliases().skip(1).map(|alias| format!("--{name} {alias}")));

@@ -91,8 +91,8 @@ pub struct BeanstalkdArgs {
 }
 
 /// Runs until the process receives a shutdown signal. Call this before starting any thread.
-pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
-    let output = Console::detect(common.json).nonblocking();
+pub fn run(global_args: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
+    let output = Console::detect(global_args.json).nonblocking();
     if args.version {
         output.line(&format!("beanstalkd {} (raftq {})", raftq_beanstalkd::VERSION, env!("CARGO_PKG_VERSION")))?;
         return Ok(ExitKind::Ok);
@@ -103,12 +103,12 @@ pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
     let bound = args.bind(output)?;
 
     // Read the token before switching users, because the new user may not have access to the file.
-    let token = if has_cluster { token_source::find(common)? } else { None };
+    let token = if has_cluster { token_source::find(global_args)? } else { None };
     if let Some(user) = &args.user {
         drop_privileges(user)?;
     }
 
-    if has_cluster { serve(common, &args, bound, token) } else { serve_standalone(&args, bound) }
+    if has_cluster { serve(global_args, &args, bound, token) } else { serve_standalone(&args, bound) }
 }
 
 impl BeanstalkdArgs {
@@ -231,10 +231,11 @@ fn build_client(
 }
 
 /// Serves clients as a proxy for an external cluster.
-fn serve(common: &GlobalArgs, args: &BeanstalkdArgs, bound: BoundSocket, token: Option<Secret>) -> CliResult {
+fn serve(global_args: &GlobalArgs, args: &BeanstalkdArgs, bound: BoundSocket, token: Option<Secret>) -> CliResult {
     node::log_to_stderr(args.log_level());
     raftq_common::os::rlimit::raise_limit();
-    let client = build_client(common.server.clone(), common.ca.as_deref(), token, common.token_file.as_deref())?;
+    let client =
+        build_client(global_args.server.clone(), global_args.ca.as_deref(), token, global_args.token_file.as_deref())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
     runtime.block_on(async {

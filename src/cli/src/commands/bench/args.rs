@@ -106,16 +106,20 @@ pub struct LoadArgs {
 
 impl LoadArgs {
     pub fn load(&self, mode: Workload, local: bool) -> LoadConfig {
+        let keys = if self.without_keys {
+            KeyMode::None
+        } else if self.random_keys {
+            KeyMode::Random
+        } else {
+            KeyMode::Numbered
+        };
+
         LoadConfig {
             mode,
             batch: self.batch,
             payload: self.payload,
             connections: self.connections,
-            keys: match (self.without_keys, self.random_keys) {
-                (true, _) => KeyMode::None,
-                (false, true) => KeyMode::Random,
-                (false, false) => KeyMode::Numbered,
-            },
+            keys,
             connection_options: ConnectionOptions {
                 usual_headers: self.usual_headers,
                 http2: self.http2,

@@ -10,6 +10,22 @@ use crate::{
     loadgen::{Samples, TargetCluster, Workload, percentile},
 };
 
+const HEADINGS: [&str; 13] = [
+    "in flight",
+    "requests/s",
+    "jobs/s",
+    "p50 ms",
+    "p99 ms",
+    "max ms",
+    "life p50",
+    "life p99",
+    "silence ms",
+    "repeats",
+    "acknowledged",
+    "missing",
+    "client cores",
+];
+
 /// The conditions of a run, which are required to interpret the results.
 #[derive(Debug, Serialize)]
 pub struct RunConditions {
@@ -63,32 +79,24 @@ impl RunConditions {
             warm_up_seconds: args.warm_up.as_secs_f64(),
         }
     }
-}
 
-impl RunConditions {
     fn describe(&self) -> String {
-        let until = match (self.seconds, self.total_jobs) {
-            (Some(seconds), _) => format!("{seconds} s after {} s", self.warm_up_seconds),
-            (None, total) => format!("{} jobs", total.unwrap_or(0)),
+        let Self { mode, version, durability, cores, batch, payload_bytes, live_jobs, .. } = self;
+        let length = match self.seconds {
+            Some(seconds) => format!("{seconds} s after {} s", self.warm_up_seconds),
+            None => format!("{} jobs", self.total_jobs.unwrap_or(0)),
         };
-        let connections = self.connections.map(|number| format!("{number} connections, ")).unwrap_or_default();
+        let load = format!("{batch} jobs a request, {payload_bytes} bytes each, {length}");
 
-        format!(
-            "{}: {} jobs a request, {} bytes each, {until}, {connections}{} claims and {} requests for jobs waiting beside, \
-             {} other live jobs, keys {}{}; {} nodes, {} cores, {}; raftq {}",
-            self.mode,
-            self.batch,
-            self.payload_bytes,
-            self.waiting_claims,
-            self.waiting_jobs,
-            self.live_jobs,
-            if self.idempotency_keys { "on" } else { "off" },
-            self.client_flags.iter().map(|flag| format!(", {flag}")).collect::<String>(),
-            self.nodes.len(),
-            self.cores,
-            self.durability,
-            self.version,
-        )
+        let connections = self.connections.map(|number| format!("{number} connections, ")).unwrap_or_default();
+        let waiting = format!("{} claims and {} requests for jobs", self.waiting_claims, self.waiting_jobs);
+        let background = format!("{connections}{waiting} waiting beside, {live_jobs} other live jobs");
+
+        let keys = if self.idempotency_keys { "on" } else { "off" };
+        let flags: String = self.client_flags.iter().map(|flag| format!(", {flag}")).collect();
+        let cluster = format!("{} nodes, {cores} cores, {durability}", self.nodes.len());
+
+        format!("{mode}: {load}, {background}, keys {keys}{flags}; {cluster}; raftq {version}")
     }
 }
 
@@ -106,8 +114,10 @@ pub struct RunReport {
     pub life_p50_ms: Option<f64>,
     pub life_p99_ms: Option<f64>,
     pub longest_silence_ms: f64,
+    /// The number of retries caused by a missing response, a missing leader or a leader change.
     pub repeats: u64,
     pub acknowledged: usize,
+    /// The number of acknowledged jobs that could not be read back after the run.
     pub missing: u64,
     /// How many cores the load generator itself used.
     pub client_cores: f64,
@@ -153,22 +163,6 @@ impl RunReport {
         ]
     }
 }
-
-const HEADINGS: [&str; 13] = [
-    "in flight",
-    "requests/s",
-    "jobs/s",
-    "p50 ms",
-    "p99 ms",
-    "max ms",
-    "life p50",
-    "life p99",
-    "silence ms",
-    "repeats",
-    "acknowledged",
-    "missing",
-    "client cores",
-];
 
 pub fn print(context: &CliContext, conditions: &RunConditions, reports: &[RunReport]) -> Result<(), CliError> {
     if context.output.is_json() {

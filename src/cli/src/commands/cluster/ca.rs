@@ -165,7 +165,8 @@ async fn until_done(
         let obstacle = match send().await {
             Ok(progress) if progress.done => return Ok(progress.ca),
             Ok(progress) => {
-                if !progress.waiting_for_workers.is_empty() && !std::mem::replace(&mut has_mentioned_workers, true) {
+                if !progress.waiting_for_workers.is_empty() && !has_mentioned_workers {
+                    has_mentioned_workers = true;
                     context.output.note("waiting until the joined workers have the new CA, which takes up to 30 s");
                 }
                 note_departed_workers(context, &progress.departed_workers);

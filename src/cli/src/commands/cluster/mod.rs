@@ -361,7 +361,8 @@ async fn retry_until_done(
         if context.wait_deadline().is_some() {
             return Err(CliError::TimedOut(format!("{CATCHING_UP}; run the command again to continue")));
         }
-        if !std::mem::replace(&mut has_reported, true) {
+        if !has_reported {
+            has_reported = true;
             context.output.note(&format!("{CATCHING_UP}; waiting"));
         }
     }
@@ -380,7 +381,8 @@ async fn remove_after_copying(
                 if context.wait_deadline().is_some_and(|end| end <= Instant::now() + COPY_TIME_MIN) {
                     return Err(CliError::TimedOut(format!("{failure}; run the command again to continue")));
                 }
-                if !std::mem::replace(&mut has_reported, true) {
+                if !has_reported {
+                    has_reported = true;
                     context.output.note(&failure.to_string());
                 }
             }

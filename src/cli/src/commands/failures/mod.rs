@@ -105,11 +105,15 @@ async fn print_for_terminal(
     let output = &context.output;
     let Some(first) = groups.first() else {
         let is_selection = without_period(&args.select).is_by_property() || !args.select.ids.is_empty();
-        return Ok(output.line(match (is_selection, args.select.since.or(args.select.until)) {
-            (true, _) => "No failed jobs match.",
-            (false, Some(_)) => "No jobs failed in this period.",
-            (false, None) => "No failed jobs.",
-        })?);
+        let has_period = args.select.since.is_some() || args.select.until.is_some();
+        let message = if is_selection {
+            "No failed jobs match."
+        } else if has_period {
+            "No jobs failed in this period."
+        } else {
+            "No failed jobs."
+        };
+        return Ok(output.line(message)?);
     };
 
     let examples = fetch_examples(context, groups, DISPLAYED_FIELDS).await?;

@@ -20,9 +20,10 @@ pub fn summarize(devices: &[GpuView]) -> String {
         return "-".to_owned();
     }
     let count = |is_counted: fn(&GpuView) -> bool| devices.iter().filter(|device| is_counted(device)).count();
-    let others = [(count(|it| it.paused), "paused"), (count(|it| it.suspected_failures > 0), "suspected")];
-    let others = others.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}"));
-    let busy = format!("{}/{} busy", count(|it| !it.jobs.is_empty()), devices.len());
+    let others =
+        [(count(|device| device.paused), "paused"), (count(|device| device.suspected_failures > 0), "suspected")];
+    let others = others.into_iter().filter(|(count, _)| *count > 0).map(|(count, label)| format!("{count} {label}"));
+    let busy = format!("{}/{} busy", count(|device| !device.jobs.is_empty()), devices.len());
     [busy].into_iter().chain(others).collect::<Vec<_>>().join(", ")
 }
 

@@ -37,7 +37,9 @@ pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
     let ids = resolve_selector::resolve_for_printing(context, &selection, SelectPurpose::Wait).await?;
 
     // The format of piped lines must not depend on how many jobs match.
-    if let ([id], false) = (&ids[..], selection.is_by_property()) {
+    if let [id] = &ids[..]
+        && !selection.is_by_property()
+    {
         return explain(context, *id, "").await.map(|()| ExitKind::Ok);
     }
     let mut exit = ExitKind::Ok;

@@ -298,10 +298,12 @@ impl ListArgs {
 
     /// An export has the same rows as the group's results. A list also shows earlier batches, which may need a repair.
     fn members(&self) -> Members {
-        match (self.history, self.format) {
-            (true, _) => Members::All,
-            (false, Some(_)) => Members::Batch,
-            (false, None) => Members::Current,
+        if self.history {
+            Members::All
+        } else if self.format.is_some() {
+            Members::Batch
+        } else {
+            Members::Current
         }
     }
 
@@ -323,12 +325,16 @@ impl ListArgs {
 
     /// Returns the statuses that a flag such as `--running` selects.
     fn flag_statuses(&self) -> Option<&[JobStatus]> {
-        match (self.pending, self.running, self.error, self.finished) {
-            (true, ..) => Some(&JobStatus::WAITING),
-            (_, true, ..) => Some(&JobStatus::LEASED),
-            (_, _, true, _) => Some(&[JobStatus::Error, JobStatus::Buried]),
-            (.., true) => Some(&JobStatus::FINAL),
-            _ => None,
+        if self.pending {
+            Some(&JobStatus::WAITING)
+        } else if self.running {
+            Some(&JobStatus::LEASED)
+        } else if self.error {
+            Some(&[JobStatus::Error, JobStatus::Buried])
+        } else if self.finished {
+            Some(&JobStatus::FINAL)
+        } else {
+            None
         }
     }
 

@@ -99,8 +99,12 @@ impl Layout {
         if self.has_standard_columns {
             fields.extend(FIELDS.iter().map(|field| field.name().to_owned()));
         } else {
-            fields.extend(self.has_column("status").then(|| "state".to_owned()));
-            fields.extend(self.has_column("held_by").then(|| "wait_reasons".to_owned()));
+            if self.has_column("status") {
+                fields.push("state".to_owned());
+            }
+            if self.has_column("held_by") {
+                fields.push("wait_reasons".to_owned());
+            }
         }
         columns::api_fields(&fields).join(",")
     }

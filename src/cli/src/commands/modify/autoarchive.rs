@@ -34,6 +34,7 @@ pub async fn autoarchive(context: &CliContext, args: AutoarchiveArgs) -> CliResu
         }
     }
 
+    // Each request archives one chunk, and returns the position at which the next one starts.
     let progress = context.output.progress(None, "archived");
     let mut archived = 0;
     let mut after = None;

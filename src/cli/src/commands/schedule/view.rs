@@ -143,13 +143,17 @@ fn recent_outcomes(schedule: &ScheduleView) -> Cell {
 /// `failed (job 17, 1 of its 40 jobs failed)`
 fn run_outcome(run: &ScheduleRunView) -> String {
     let mut facts = vec![format!("job {}", run.job)];
-    facts.extend(run.slot_at.is_none().then(|| "manual".to_owned()));
+    if run.slot_at.is_none() {
+        facts.push("manual".to_owned());
+    }
     if run.failed > 0 {
         facts.push(format!("{} of its {} failed", run.failed, pluralize(run.jobs, "job")));
     } else if run.jobs > 0 {
         facts.push(format!("with {}", pluralize(run.jobs, "job")));
     }
-    facts.extend(run.reused.then(|| "reused earlier jobs".to_owned()));
+    if run.reused {
+        facts.push("reused earlier jobs".to_owned());
+    }
     format!("{} ({})", state_label(state_of(run)), facts.join(", "))
 }
 

@@ -99,7 +99,9 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
     };
 
     let mut record = Vec::new();
-    record.extend((workflow.omitted > 0).then(|| ("steps_omitted", workflow.omitted.to_string())));
+    if workflow.omitted > 0 {
+        record.push(("steps_omitted", workflow.omitted.to_string()));
+    }
     for step in &workflow.steps {
         let time = step.ended_at.map(|end| humanize::duration(end.0.saturating_sub(step.started_at.0)));
         let parts = vec![Some(name(json!(step.step_type))), Some(name(json!(step.status))), time, step_outcome(step)];
@@ -127,7 +129,9 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
         record.push(("stored_signal", format!("{}: {}", signal.name, signal.count)));
     }
     record.extend(workflow.final_run.iter().map(|cause| ("final_run", format!("{}: {}", cause.reason, cause.error))));
-    record.extend(workflow.compensating.then(|| ("compensating", true.to_string())));
+    if workflow.compensating {
+        record.push(("compensating", true.to_string()));
+    }
     record
 }
 

@@ -285,14 +285,14 @@ fn most_frequent(jobs: Vec<JobJson>) -> Vec<JobJson> {
     kinds
 }
 
-/// Reads up to `most` pages and stops early after `enough` jobs.
+/// Reads up to `pages_max` pages and stops early after `enough` jobs.
 async fn fetch_pages(
     context: &CliContext,
     query: JobListQuery,
-    most: usize,
+    pages_max: usize,
     enough: usize,
 ) -> Result<Vec<JobJson>, CliError> {
-    let mut pages = pin!(context.list_jobs(query).take(most));
+    let mut pages = pin!(context.list_jobs(query).take(pages_max));
     let mut jobs = Vec::new();
     while jobs.len() < enough
         && let Some(page) = pages.try_next().await?

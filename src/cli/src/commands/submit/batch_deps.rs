@@ -6,7 +6,10 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{Depends, ErrorBody, JobId, JobRef, JobSpec, Spec, SubmitResult};
-use raftq_types::batch::{BatchNames, resolve_position};
+use raftq_types::{
+    batch::{BatchNames, resolve_position},
+    error_code::ErrorCode,
+};
 
 use super::job_reader::ParsedJob;
 
@@ -23,50 +26,52 @@ pub struct DependencyResolver {
     /// The groups of this batch, with the index of each member.
     members: Vec<(usize, Arc<str>)>,
     /// The jobs in this batch that depend on a rejected job in an earlier batch.
-    behind_refused: Vec<usize>,
+    dependents_of_rejected: Vec<usize>,
     /// The highest ID in earlier batches that this batch depends on, directly or through a group.
     pub earlier: Option<JobId>,
 }
 
 impl DependencyResolver {
-    /// The spec with its dependencies resolved. `at` is the job's index in its batch.
-    pub fn resolve(&self, spec: &JobSpec, at: usize) -> JobSpec {
+    /// The spec with its dependencies resolved. `position` is the job's index in its batch.
+    pub fn resolve(&self, spec: &JobSpec, position: usize) -> JobSpec {
         let mut spec = spec.clone();
         let ops = spec.base.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
         for depends in spec.base.depends.iter_mut().chain(ops) {
-            if let Some(id) = self.id_of(&depends.on, at) {
+            if let Some(id) = self.id_of(&depends.on, position) {
                 depends.on = JobRef::Id(id);
             }
         }
         spec
     }
 
-    fn id_of(&self, on: &JobRef, at: usize) -> Option<JobId> {
-        self.ids[self.earlier_job(on, at)?]
+    fn id_of(&self, on: &JobRef, position: usize) -> Option<JobId> {
+        self.ids[self.earlier_job(on, position)?]
     }
 
     /// Returns the index of the referenced job if it is in an earlier batch.
-    fn earlier_job(&self, on: &JobRef, at: usize) -> Option<usize> {
+    fn earlier_job(&self, on: &JobRef, position: usize) -> Option<usize> {
         let job = match on {
             JobRef::Named(name) => *self.names.get(&**name)?,
-            _ => resolve_position(on, self.ids.len() + at, &BatchNames::new())?,
+            _ => resolve_position(on, self.ids.len() + position, &BatchNames::new())?,
         };
         (job < self.ids.len()).then_some(job)
     }
 
     /// Adds one more job of this batch.
-    pub fn add(&mut self, what: &ParsedJob) {
-        if let ParsedJob::Spec(spec) = what {
+    pub fn add(&mut self, parsed: &ParsedJob) {
+        if let ParsedJob::Spec(spec) = parsed {
             self.members.extend(spec.groups.iter().map(|group| (self.jobs, Arc::clone(group))));
-            let at = self.jobs - self.ids.len();
-            if depends(spec).filter_map(|depends| self.earlier_job(&depends.on, at)).any(|job| self.ids[job].is_none())
-            {
-                self.behind_refused.push(at);
+            let position = self.jobs - self.ids.len();
+            let waits_for_rejected_job = depends(spec)
+                .filter_map(|depends| self.earlier_job(&depends.on, position))
+                .any(|job| self.ids[job].is_none());
+            if waits_for_rejected_job {
+                self.dependents_of_rejected.push(position);
             }
 
             let awaited = depends(spec).map(|depends| match &depends.on {
                 JobRef::Group(group) => self.newest.get(group).copied(),
-                on => self.id_of(on, at),
+                on => self.id_of(on, position),
             });
             self.earlier = self.earlier.max(awaited.max().flatten());
             self.record_name(spec);
@@ -83,8 +88,8 @@ impl DependencyResolver {
     /// Records the results of this batch. Clarifies errors about rejected dependencies, which the cluster can only
     /// report as not found.
     pub fn record_results(&mut self, results: &mut [SubmitResult]) {
-        for at in self.behind_refused.drain(..) {
-            if let Some(error) = results.get_mut(at).and_then(|result| result.error.as_mut()) {
+        for position in self.dependents_of_rejected.drain(..) {
+            if let Some(error) = results.get_mut(position).and_then(|result| result.error.as_mut()) {
                 "depends: a line that this job depends on was rejected".clone_into(&mut error.message);
             }
         }
@@ -98,17 +103,18 @@ impl DependencyResolver {
 
     /// Checks that the next job's dependencies exist, before anything is submitted.
     pub fn check(&mut self, spec: &Spec) -> Result<(), ErrorBody> {
-        let too_far =
-            |depends: &&Depends| matches!(depends.on, JobRef::Back(distance) if distance as usize > self.jobs);
-        let wrong = depends(spec).find(too_far).map(|depends| depends.on.clone());
+        let position = self.jobs;
         self.jobs += 1;
-        match wrong {
-            Some(JobRef::Back(distance)) => {
+
+        for depends in depends(spec) {
+            if let JobRef::Back(distance) = depends.on
+                && resolve_position(&depends.on, position, &BatchNames::new()).is_none()
+            {
                 let message = format!("depends: -{distance} points before the first job of the file");
-                Err(ErrorBody::new("invalid", message).with("field", "depends"))
+                return Err(ErrorBody::new(ErrorCode::Invalid.as_str(), message).with("field", "depends"));
             }
-            _ => Ok(()),
         }
+        Ok(())
     }
 }
 

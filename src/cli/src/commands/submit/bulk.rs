@@ -11,10 +11,11 @@ use raftq_api::{
     ErrorBody, JobId, JobSpec, Spec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key, text_digest,
 };
 use raftq_client::ClientError;
+use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
 
 use super::{
-    Waiting,
+    WaitMode,
     batch_deps::DependencyResolver,
     failed_batch::warn_if_joined,
     groups::SubmittedGroups,
@@ -47,7 +48,7 @@ pub struct BulkOptions {
     pub new_batch: bool,
     pub conflict: ConflictArgs,
     pub batch: usize,
-    pub(super) waiting: Waiting,
+    pub(super) waiting: WaitMode,
     /// The dependencies and limit groups that the shared flags reference.
     pub references: References,
 }
@@ -197,8 +198,8 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     }
 
     let exit = match options.waiting {
-        Waiting::ForOutcome if !tally.ids.is_empty() => waiting::wait_for_jobs(context, &tally.ids).await?,
-        Waiting::WithOutput if !tally.ids.is_empty() => {
+        WaitMode::ForOutcome if !tally.ids.is_empty() => waiting::wait_for_jobs(context, &tally.ids).await?,
+        WaitMode::WithOutput if !tally.ids.is_empty() => {
             job_output::follow_many(context, &tally.ids, &OutputFilter::default()).await?
         }
         _ => return Ok(tally.exit()),
@@ -293,7 +294,7 @@ fn validate_file(context: &CliContext, options: &BulkOptions) -> Result<u64, Cli
     let mut links = DependencyResolver::default();
     while let Some(job) = jobs.next().map_err(|failed| note_nothing_submitted(syntax_failure(&failed)))? {
         count += 1;
-        let checked = match job.what {
+        let checked = match job.parsed {
             ParsedJob::Invalid(_, fault) => Err(fault),
             ParsedJob::Spec(spec) => links.check(&spec).and_then(|()| spec.check().map_err(ErrorBody::from)),
         };
@@ -315,7 +316,7 @@ fn validate_file(context: &CliContext, options: &BulkOptions) -> Result<u64, Cli
 }
 
 fn syntax_failure(failed: &SyntaxError) -> CliError {
-    CliError::usage(format!("line {}: {}", failed.line, failed.what))
+    CliError::usage(format!("line {}: {}", failed.line, failed.message))
 }
 
 fn at_line(line: u64, fault: ErrorBody) -> ErrorBody {
@@ -371,7 +372,7 @@ struct BatchReader<'p> {
     references: References,
     groups: SubmittedGroups,
     /// A job that did not fit into the last batch.
-    held: Option<InputJob>,
+    deferred: Option<InputJob>,
     /// A reading error. It is reported once the jobs before it have been submitted.
     failed: Option<SyntaxError>,
 }
@@ -394,7 +395,7 @@ impl<'p> BatchReader<'p> {
             links: DependencyResolver::default(),
             references,
             groups: SubmittedGroups::default(),
-            held: None,
+            deferred: None,
             failed: None,
         })
     }
@@ -403,7 +404,7 @@ impl<'p> BatchReader<'p> {
         if let Some(failed) = &self.failed {
             let message = format!(
                 "line {}: {}; the earlier lines were submitted, so fix this line and submit the rest",
-                failed.line, failed.what
+                failed.line, failed.message
             );
             return Err(CliError::usage(message));
         }
@@ -413,7 +414,7 @@ impl<'p> BatchReader<'p> {
         while let Some(job) = self.next_job(!lines.is_empty())? {
             self.atomic |= self.jobs.is_atomic();
             self.once |= self.jobs.is_once();
-            let text = match &job.what {
+            let text = match &job.parsed {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
                     self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
@@ -437,7 +438,7 @@ impl<'p> BatchReader<'p> {
             let is_full = lines.len() >= self.options.batch || list.len() + text.len() > BATCH_BYTES_MAX;
             if !lines.is_empty() && !self.atomic && (is_full || self.request_starts.contains(&self.count)) {
                 // The job was already read, so it must become the first job of the next request.
-                self.held = Some(job);
+                self.deferred = Some(job);
                 break;
             }
 
@@ -446,16 +447,17 @@ impl<'p> BatchReader<'p> {
             lines.push(job.line);
             revisions.extend(self.keys.get(self.count).map(|(_, revision)| revision.clone()));
             self.count += 1;
-            match (&mut self.plan, &job.what) {
+            match (&mut self.plan, &job.parsed) {
                 (Some(plan), ParsedJob::Spec(spec)) => plan.add(job.line, spec),
                 (Some(plan), ParsedJob::Invalid(..)) => plan.add(job.line, &Spec::default()),
                 (None, _) => {}
             }
-            self.links.add(&job.what);
+            self.links.add(&job.parsed);
 
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
-                return Err(CliError::Rejected(at_line(job.line, ErrorBody::new("too_large", message))));
+                let error = ErrorBody::new(ErrorCode::TooLarge.as_str(), message);
+                return Err(CliError::Rejected(at_line(job.line, error)));
             }
         }
 
@@ -479,8 +481,8 @@ impl<'p> BatchReader<'p> {
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.
     fn next_job(&mut self, has_begun: bool) -> Result<Option<InputJob>, CliError> {
-        if let Some(held) = self.held.take() {
-            return Ok(Some(held));
+        if let Some(deferred) = self.deferred.take() {
+            return Ok(Some(deferred));
         }
         match self.jobs.next() {
             Ok(job) => Ok(job),
@@ -512,7 +514,7 @@ impl SubmitProgress {
         lines: &[u64],
         results: Vec<SubmitResult>,
     ) -> Result<(), CliError> {
-        let print_ids = options.waiting == Waiting::No && !context.output.is_terminal();
+        let print_ids = options.waiting == WaitMode::No && !context.output.is_terminal();
         for (line, result) in lines.iter().zip(results) {
             if let Some(id) = result.id {
                 self.ids.push(id.0);
@@ -569,8 +571,8 @@ impl SubmitProgress {
             None => String::new(),
         };
         let new = self.ids.len() as u64 - self.existed;
-        let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|(many, _)| *many > 0);
-        let others: String = others.map(|(many, what)| format!("; {many} {what}")).collect();
+        let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|other| other.0 > 0);
+        let others: String = others.map(|(count, label)| format!("; {count} {label}")).collect();
         let group = sweep_group(options).map(|group| format!(", in group {group}")).unwrap_or_default();
         context.output.line(&format!("{} submitted{range}{group}{others}", pluralize(new, "job")))?;
         Ok(())

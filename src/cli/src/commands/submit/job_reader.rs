@@ -24,7 +24,7 @@ use crate::{
 /// A job, and the line on which it begins or its index in an array.
 pub struct InputJob {
     pub line: u64,
-    pub what: ParsedJob,
+    pub parsed: ParsedJob,
 }
 
 pub enum ParsedJob {
@@ -123,7 +123,7 @@ impl<'l> JobReader<'l> {
     pub fn next(&mut self) -> Result<Option<InputJob>, SyntaxError> {
         let job = |line: u64, template: &SpecTemplate, spec: Spec| InputJob {
             line,
-            what: ParsedJob::Spec(Box::new(JobSpec::new(spec, template.extras.clone()))),
+            parsed: ParsedJob::Spec(Box::new(JobSpec::new(spec, template.extras.clone()))),
         };
         Ok(match self {
             Self::Specs(specs, directory) => specs.next()?.map(|found| parse_job(found, *directory)),
@@ -136,7 +136,7 @@ impl<'l> JobReader<'l> {
             Self::Table(rows, jobs) => {
                 let Some(row) = rows.find(|row| jobs.finished_job(*row).is_none()) else { return Ok(None) };
                 let line = jobs.line(row);
-                Some(job(line, &jobs.template, jobs.spec(row).map_err(|what| SyntaxError { line, what })?))
+                Some(job(line, &jobs.template, jobs.spec(row).map_err(|message| SyntaxError { line, message })?))
             }
         })
     }
@@ -144,8 +144,8 @@ impl<'l> JobReader<'l> {
     /// Like [`Self::next`], but fails at an invalid spec. Returns the job with its line.
     pub fn next_spec(&mut self) -> Result<Option<(u64, Box<JobSpec>)>, CliError> {
         let invalid = |line: u64, cause: &str| CliError::usage(format!("line {line}: {cause}"));
-        let Some(job) = self.next().map_err(|error| invalid(error.line, &error.what))? else { return Ok(None) };
-        match job.what {
+        let Some(job) = self.next().map_err(|error| invalid(error.line, &error.message))? else { return Ok(None) };
+        match job.parsed {
             ParsedJob::Spec(spec) => Ok(Some((job.line, spec))),
             ParsedJob::Invalid(_, fault) => Err(invalid(job.line, &fault.message)),
         }
@@ -163,7 +163,7 @@ impl<'l> JobReader<'l> {
 }
 
 fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
-    let what = match decode::<JobSpec>(found.text.as_bytes()) {
+    let parsed = match decode::<JobSpec>(found.text.as_bytes()) {
         Ok(mut spec) => {
             if let Some(directory) = directory {
                 spec.submitted_in(directory);
@@ -174,7 +174,7 @@ fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
         }
         Err(refusal) => ParsedJob::Invalid(found.text.into(), refusal.into()),
     };
-    InputJob { line: found.line, what }
+    InputJob { line: found.line, parsed }
 }
 
 /// Reads command lines as a shell does: blank lines and comments are skipped, and a trailing `\` continues a line.
@@ -202,9 +202,9 @@ impl CommandLineReader {
             let begin = command.trim_start();
             if !begin.is_empty() && !begin.starts_with('#') {
                 if has_json_options(&command) {
-                    let what =
+                    let message =
                         "a tab and JSON options follow the command, as for `wr add`; use flags or --file instead";
-                    return Err(SyntaxError { line: first, what: what.to_owned() });
+                    return Err(SyntaxError { line: first, message: message.to_owned() });
                 }
                 return Ok(Some((first, command)));
             }
@@ -215,7 +215,7 @@ impl CommandLineReader {
     /// Reads a line without its `\n`, `\r\n` or `\r`. Fails as soon as it exceeds `limit` bytes.
     fn read(&mut self, limit: u64) -> Result<Option<String>, SyntaxError> {
         let number = self.line + 1;
-        let failed = |what: String| SyntaxError { line: number, what };
+        let failed = |message: String| SyntaxError { line: number, message };
         let Some(line) = self.read_bytes(limit).map_err(|error| failed(error.to_string()))? else { return Ok(None) };
         if line.len() as u64 > limit {
             return Err(failed("the command is longer than 1 MiB, the limit of a job; put it in a script".to_owned()));
@@ -280,7 +280,7 @@ mod tests {
             [Box::new(BufReader::new(io::repeat(0))), Box::new(Cursor::new(continued))];
         for source in sources {
             let mut lines = CommandLineReader::new(source);
-            assert!(lines.next().is_err_and(|failed| failed.what.contains("1 MiB")));
+            assert!(lines.next().is_err_and(|failed| failed.message.contains("1 MiB")));
         }
     }
 

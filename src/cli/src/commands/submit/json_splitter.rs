@@ -40,7 +40,7 @@ type Environment = BTreeMap<String, String>;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SyntaxError {
     pub line: u64,
-    pub what: String,
+    pub message: String,
 }
 
 pub struct JsonSplitter {
@@ -115,7 +115,7 @@ impl JsonSplitter {
 
     /// Returns false at the end.
     fn read_line(&mut self) -> Result<bool, SyntaxError> {
-        let failed = |what: String| SyntaxError { line: self.line + 1, what };
+        let failed = |message: String| SyntaxError { line: self.line + 1, message };
         let mut line = Vec::new();
         loop {
             let start = line.len();
@@ -201,7 +201,10 @@ impl JsonSplitter {
         }
 
         if !text.starts_with('{') {
-            return Err(SyntaxError { line, what: format!("a spec must be a JSON object, not `{}`", excerpt(text)) });
+            return Err(SyntaxError {
+                line,
+                message: format!("a spec must be a JSON object, not `{}`", excerpt(text)),
+            });
         }
 
         // `jobs` is not a spec field, so it identifies a batch.
@@ -212,7 +215,7 @@ impl JsonSplitter {
 
         let batch: RawBatch<'_> = serde_json::from_str(text).map_err(|error| {
             let message = decode::<SubmitRequest>(text.as_bytes()).err().map(|refusal| refusal.to_string());
-            SyntaxError { line, what: message.unwrap_or_else(|| error.to_string()) }
+            SyntaxError { line, message: message.unwrap_or_else(|| error.to_string()) }
         })?;
         self.atomic |= batch.atomic;
         self.once |= batch.once;
@@ -240,7 +243,7 @@ impl JsonSplitter {
         let begin = self.line + 1 - self.open_lines;
         let rest = text[whole..].trim_start();
         let first = rest.chars().next().unwrap_or(' ');
-        let what = match first {
+        let message = match first {
             ',' if whole > 0 => "remove the comma after this spec, or put all specs between `[` and `]`",
             letter if letter.is_alphabetic() || "./~$".contains(letter) => {
                 "this is not JSON; for a file with one command per line, use --commands"
@@ -248,19 +251,19 @@ impl JsonSplitter {
             _ => {
                 let mistake = explain_json(text, error);
                 let line = begin + mistake.line as u64 - 1;
-                return SyntaxError { line, what: format!("this is not JSON: {}", mistake.what) };
+                return SyntaxError { line, message: format!("this is not JSON: {}", mistake.what) };
             }
         };
 
         let before = text.len() - rest.len();
         let line = begin + text[..before].matches('\n').count() as u64;
-        SyntaxError { line, what: what.to_owned() }
+        SyntaxError { line, message: message.to_owned() }
     }
 }
 
 impl SyntaxError {
     fn new(line: u64, error: &serde_json::Error) -> Self {
-        Self { line, what: error.to_string() }
+        Self { line, message: error.to_string() }
     }
 }
 
@@ -304,8 +307,8 @@ mod tests {
             match specs.next() {
                 Ok(Some(found)) => lines.push(format!("{}:{}", found.line, found.text.replace(['\n', ' '], ""))),
                 Ok(None) => return lines.join(" "),
-                Err(SyntaxError { line, what }) => {
-                    lines.push(format!("line {line}: {what}"));
+                Err(SyntaxError { line, message }) => {
+                    lines.push(format!("line {line}: {message}"));
                     return lines.join(" ");
                 }
             }
@@ -337,7 +340,7 @@ mod tests {
         for (start, filler) in [("", 0), ("[{\"shell\": \"", b'}')] {
             let source = BufReader::new(Cursor::new(start).chain(io::repeat(filler)));
             let failed = JsonSplitter::new(Box::new(source), 1 << 30).next().expect_err("it is endless");
-            assert!(failed.what.contains("limit of a job"), "{start}: {failed:?}");
+            assert!(failed.message.contains("limit of a job"), "{start}: {failed:?}");
         }
     }
 

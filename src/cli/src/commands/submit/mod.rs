@@ -44,7 +44,7 @@ use crate::{
     job_output,
     parse::input::InputFile,
     requests::{batches, legacy},
-    spec_args::{self, SpecTemplate, conflict_args::ConflictArgs, cwd::resolve_working_dir},
+    spec_args::{self, SpecTemplate, conflict_args::ConflictArgs, cwd::resolve_working_dir, warnings::References},
     waiting::{self, ctrl_c::PendingJobs},
 };
 
@@ -119,6 +119,18 @@ pub struct SubmitArgs {
     follow: bool,
 }
 
+/// The counterpart of [`bulk::BulkOptions`] for one job.
+struct SingleJobOptions {
+    keys: KeyArgs,
+    conflict: ConflictArgs,
+    new_batch: bool,
+    dry_run: bool,
+    waiting: WaitMode,
+    references: References,
+    /// The queue, if the user specified one.
+    queue: Option<String>,
+}
+
 /// `raftq run`: submits a job and follows it, as if the command ran locally.
 pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliResult {
     let is_file = args.file.is_some() || args.commands.is_some();
@@ -141,6 +153,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
     references.is_keyed = keys.is_keyed();
     references.check_if_strict(context).await?;
 
+    let waiting = WaitMode::from_flags(wait, follow);
     let queue = args.spec.queue();
     let spec_args = args.spec.with_command_key(conflict.needs_key());
     let jobs = match (args.file, args.commands, args.array, args.table) {
@@ -164,55 +177,11 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             JobList::Table { input, jobs }
         }
         (None, None, None, None) => {
-            let mut spec = spec_args.into_spec()?;
-            let mut groups = SubmittedGroups::default();
-            groups.add(&spec);
-            conflict.apply(&mut spec);
-
-            if new_batch && spec.groups.is_empty() {
-                return Err(CliError::usage(NO_GROUP));
-            }
-
-            let purpose = if dry_run { Purpose::DryRun } else { Purpose::Submission };
-            let mut plan = None;
-            if keys.is_keyed() {
-                check_spec(&spec)?;
-                let list = KeyedList::of_job(&spec, &keys.key, purpose)?;
-                plan = Some(Box::pin(KeyedPlan::read(context, list, &keys, new_batch)).await?);
-            }
-
-            if dry_run {
-                return Box::pin(dry_run::print_job(context, spec, conflict, plan)).await;
-            }
-            if let Some(plan) = &mut plan
-                && !Box::pin(plan.begin(context)).await?
-            {
-                return Ok(ExitKind::Failed);
-            }
-            if new_batch {
-                start_batches(context, &spec).await?;
-            }
-
-            let submitted = match plan {
-                Some(plan) => Box::pin(submit_keyed_job(context, spec, plan)).await,
-                None => submit_job(context, spec, conflict.once).await,
-            };
-            let (id, existed) = submitted.map_err(CliError::with_flag_names)?;
-            print_job_id(context, id, existed, follow)
-                .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
-
-            if !existed {
-                references.warn(context, id).await;
-                if !keys.is_keyed() {
-                    failed_batch::warn_if_joined(context, &groups, id, 1).await;
-                }
-                no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
-            }
-            return await_job(context, id, Waiting::from_flags(wait, follow)).await;
+            let options = SingleJobOptions { keys, conflict, new_batch, dry_run, waiting, references, queue };
+            return Box::pin(run_single_job(context, spec_args, options)).await;
         }
     };
 
-    let waiting = Waiting::from_flags(wait, follow);
     if new_batch && jobs.template().is_some_and(|template| template.spec.groups.is_empty()) {
         return Err(CliError::usage(NO_GROUP));
     }
@@ -223,6 +192,56 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         return Box::pin(dry_run::run(context, options)).await;
     }
     Box::pin(bulk::run(context, options)).await
+}
+
+/// Submits the one job that the flags describe.
+async fn run_single_job(context: &CliContext, spec_args: SpecArgs, options: SingleJobOptions) -> CliResult {
+    let SingleJobOptions { keys, conflict, new_batch, dry_run, waiting, references, queue } = options;
+    let mut spec = spec_args.into_spec()?;
+    let mut groups = SubmittedGroups::default();
+    groups.add(&spec);
+    conflict.apply(&mut spec);
+
+    if new_batch && spec.groups.is_empty() {
+        return Err(CliError::usage(NO_GROUP));
+    }
+
+    let purpose = if dry_run { Purpose::DryRun } else { Purpose::Submission };
+    let mut plan = None;
+    if keys.is_keyed() {
+        check_spec(&spec)?;
+        let list = KeyedList::of_job(&spec, &keys.key, purpose)?;
+        plan = Some(Box::pin(KeyedPlan::read(context, list, &keys, new_batch)).await?);
+    }
+
+    if dry_run {
+        return Box::pin(dry_run::print_job(context, spec, conflict, plan)).await;
+    }
+    if let Some(plan) = &mut plan
+        && !Box::pin(plan.begin(context)).await?
+    {
+        return Ok(ExitKind::Failed);
+    }
+    if new_batch {
+        start_batches(context, &spec).await?;
+    }
+
+    let submitted = match plan {
+        Some(plan) => Box::pin(submit_keyed_job(context, spec, plan)).await,
+        None => submit_job(context, spec, conflict.once).await,
+    };
+    let (id, existed) = submitted.map_err(CliError::with_flag_names)?;
+    print_job_id(context, id, existed, waiting == WaitMode::WithOutput)
+        .map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
+
+    if !existed {
+        references.warn(context, id).await;
+        if !keys.is_keyed() {
+            failed_batch::warn_if_joined(context, &groups, id, 1).await;
+        }
+        no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
+    }
+    await_job(context, id, waiting).await
 }
 
 /// Validates the job first, because an empty batch counts as a success.
@@ -240,27 +259,29 @@ fn check_spec(spec: &JobSpec) -> Result<(), CliError> {
 
 /// What the command does after the submission.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Waiting {
+enum WaitMode {
     No,
     ForOutcome,
     WithOutput,
 }
 
-impl Waiting {
+impl WaitMode {
     fn from_flags(wait: bool, follow: bool) -> Self {
-        match (wait, follow) {
-            (_, true) => Self::WithOutput,
-            (true, false) => Self::ForOutcome,
-            (false, false) => Self::No,
+        if follow {
+            Self::WithOutput
+        } else if wait {
+            Self::ForOutcome
+        } else {
+            Self::No
         }
     }
 }
 
-async fn await_job(context: &CliContext, id: u64, waiting: Waiting) -> CliResult {
+async fn await_job(context: &CliContext, id: u64, waiting: WaitMode) -> CliResult {
     match waiting {
-        Waiting::No => Ok(ExitKind::Ok),
-        Waiting::ForOutcome => waiting::wait_for_job(context, id).await,
-        Waiting::WithOutput => {
+        WaitMode::No => Ok(ExitKind::Ok),
+        WaitMode::ForOutcome => waiting::wait_for_job(context, id).await,
+        WaitMode::WithOutput => {
             PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(job_output::follow(context, id))).await
         }
     }

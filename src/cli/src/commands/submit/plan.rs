@@ -88,7 +88,9 @@ impl Actions {
         ];
         parts.extend(removed.map(|ids| describe("removed", "job", ids)));
         let retried = numbers(RowAction::Retry);
-        parts.extend((!retried.is_empty()).then(|| describe("retried", noun, &retried)));
+        if !retried.is_empty() {
+            parts.push(describe("retried", noun, &retried));
+        }
         parts.join(", ")
     }
 }

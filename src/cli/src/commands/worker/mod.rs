@@ -159,13 +159,14 @@ impl WorkerArgs {
 }
 
 /// Runs the worker. Call this before any thread is started, because the supervisor must come first.
-pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
+pub fn run(global_args: &GlobalArgs, args: WorkerArgs) -> CliResult {
     set_non_dumpable();
     let mut config = args.config();
     let resources = ResourceConfig::new(args.gpus.clone(), &args.resource).map_err(CliError::usage)?;
     let supervisor = start_supervisor(&args)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let context = CliContext::new(common, Console::detect(common.json).nonblocking())?.warn_if_token_exposed(common);
+    let context = CliContext::new(global_args, Console::detect(global_args.json).nonblocking())?
+        .warn_if_token_exposed(global_args);
 
     let joined_queues = renewal::check_join_record(&context).and_then(|record| record.default_queues());
     if let Some(queues) = joined_queues.filter(|_| config.queues == ["default"]) {
@@ -206,7 +207,8 @@ pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
     };
 
     let ended = runtime.block_on(with_cluster_id_check(context.client.clone(), context.output, working));
-    let explain = |failure: CliError| renewal::add_join_hint(token_source::add_source_hint(failure, common), &context);
+    let explain =
+        |failure: CliError| renewal::add_join_hint(token_source::add_source_hint(failure, global_args), &context);
     ended.map_err(|failure| explain(failure.with_flag_names()))
 }
 

@@ -65,7 +65,8 @@ pub async fn keep_current(context: &CliContext, shared_ca: Option<&Path>) -> Inf
                 sleep(interval).await;
             }
             Err(failure) => {
-                if !std::mem::replace(&mut is_failing, true) {
+                if !is_failing {
+                    is_failing = true;
                     context.output.note(&format!(
                         "cannot renew this worker's credentials; retrying: {failure}. If this machine has missed a \
                          rotation of the CAs or its token has expired, it cannot recover. {JOIN_HINT}"

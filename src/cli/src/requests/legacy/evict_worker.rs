@@ -116,14 +116,14 @@ async fn end_leases(context: &CliContext, items: Vec<LeaseItem>) -> Result<Vec<J
     Ok(lost)
 }
 
-fn still_alive_error(worker: &str, wait_ms: u64, held: usize) -> ErrorBody {
+fn still_alive_error(worker: &str, wait_ms: u64, job_count: usize) -> ErrorBody {
     let message = format!(
         "cannot remove worker {worker}: it has {} and was active recently; retry in {}, or add --force if the worker \
          is permanently gone",
-        pluralize(held as u64, "job"),
+        pluralize(job_count as u64, "job"),
         units::format_duration(Duration::from_secs(wait_ms.div_ceil(1000)))
     );
-    ErrorBody::new(ErrorCode::Conflict.as_str(), message).with("held", held)
+    ErrorBody::new(ErrorCode::Conflict.as_str(), message).with("held", job_count)
 }
 
 #[cfg(test)]

@@ -24,14 +24,15 @@ pub async fn jobs_to_await(context: &CliContext, selection: &SelectorArgs) -> Re
 fn unsettled_jobs(jobs: &[JobRecord]) -> Vec<u64> {
     let newest: HashMap<&str, JobId> = jobs.iter().filter_map(|job| Some((job.unique.as_deref()?, job.id))).collect();
     let is_last = |job: &JobRecord| job.unique.as_deref().is_none_or(|unique| newest[unique] == job.id);
-    let received = jobs.iter().filter_map(|job| job.received_at).max().unwrap_or_default();
-    let is_of_this_run = |job: &JobRecord| job.ended_at.is_none_or(|ended| ended + RUN_MS >= received);
-    let counts = |job: &&JobRecord| match job.status {
+    let last_received_at = jobs.iter().filter_map(|job| job.received_at).max().unwrap_or_default();
+    let is_of_this_run = |job: &JobRecord| job.ended_at.is_none_or(|ended| ended + RUN_MS >= last_received_at);
+
+    let is_unsettled = |job: &&JobRecord| match job.status {
         JobStatus::Success | JobStatus::Canceled => false,
         JobStatus::Error => is_last(job) && is_of_this_run(job),
         _ => true,
     };
-    jobs.iter().filter(counts).map(|job| job.id.0).collect()
+    jobs.iter().filter(is_unsettled).map(|job| job.id.0).collect()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use raftq_api::{
     CancelRequest, JobId,
     endpoints::{CancelJob, ExistingJob, KeyKind},
 };
+use raftq_types::error_code::ErrorCode;
 
 use super::KeyedPlan;
 use crate::{
@@ -18,9 +19,6 @@ use crate::{
     output::{confirm, format::pluralize},
     spec_args::cwd::resolve_working_dir,
 };
-
-/// The errors with which a job that has ended rejects a cancel.
-const ENDED_CODES: [&str; 2] = ["finished", "not_found"];
 
 /// The directories in which the submitted jobs run.
 #[derive(Default)]
@@ -131,7 +129,7 @@ impl KeyedPlan {
         for id in dependents.iter().rev() {
             match context.request(CancelJob(JobId(*id))).body(&request).send().await {
                 // The job has ended in the meantime.
-                Err(failure) if failure.rejection().is_some_and(|error| ENDED_CODES.contains(&&*error.code)) => {}
+                Err(failure) if is_job_ended_error(&failure) => {}
                 response => drop(response?),
             }
         }
@@ -168,4 +166,9 @@ fn current_directory() -> String {
 /// Resolves links, because a project can be reached through several paths.
 fn canonical(path: &Path) -> PathBuf {
     path.canonicalize().unwrap_or_else(|_| path.to_owned())
+}
+
+/// Returns whether a cancel was rejected because the job has ended.
+fn is_job_ended_error(failure: &CliError) -> bool {
+    failure.rejection().is_some_and(|error| error.code == ErrorCode::Finished || error.code == ErrorCode::NotFound)
 }

@@ -19,6 +19,7 @@ use raftq_api::{
     endpoints::{ExistingJob, KeyKind, RowAction},
     full::{PlanRequest, PlanResponse, RowPlan},
 };
+use raftq_types::error_code::ErrorCode;
 
 pub use self::list::{KeyedList, Purpose};
 use super::{
@@ -94,7 +95,7 @@ impl KeyedPlan {
         let rules = legacy::cluster_rules(context).await?;
         if !rules.keyed_rows {
             let message = legacy::upgrade_message("use --key", Release(14));
-            return Err(CliError::Rejected(ErrorBody::new("invalid", message)));
+            return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
         }
 
         let mut plan = Self {
@@ -246,7 +247,9 @@ impl KeyedPlan {
         let mut listed = Vec::new();
         let mut request = self.request();
         request.list_after = Some(JobId(0));
-        request.pruned_groups.extend(self.prunes.then(|| group.into()));
+        if self.prunes {
+            request.pruned_groups.push(group.into());
+        }
         loop {
             let mut page = compare(context, group, &[], request.clone()).await?;
             listed.append(&mut page.listed);
@@ -310,7 +313,7 @@ impl KeyedPlan {
         if running_job().is_some() && removed.len() < self.leftovers.get(group).map_or(0, Vec::len) {
             let message =
                 format!("cannot prune group `{group}`: its batch has changed; repeat a scheduled run with a backfill");
-            return Err(CliError::Rejected(ErrorBody::new("conflict", message)));
+            return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Conflict.as_str(), message)));
         }
         Ok(())
     }

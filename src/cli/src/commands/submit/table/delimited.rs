@@ -98,7 +98,10 @@ impl Header {
         for field in &record.fields {
             let name = formulas::restore(header.value(field, line)?.trim());
             if table.columns.contains(&name) {
-                return Err(SyntaxError { line, what: format!("two columns are named `{name}`; rename one of them") });
+                return Err(SyntaxError {
+                    line,
+                    message: format!("two columns are named `{name}`; rename one of them"),
+                });
             }
             header.columns.push((!name.is_empty()).then(|| table.add_column(name, line)).transpose()?);
         }
@@ -111,13 +114,13 @@ impl Header {
 
     fn parse_row(&self, Record { line, fields }: &Record) -> Result<Row, SyntaxError> {
         if fields.iter().skip(self.columns.len()).any(|field| !field.is_blank()) {
-            let what = format!(
+            let message = format!(
                 "the row has {} values, but the header has {}; quote a value that contains the delimiter, or remove \
                  any rows above the column names",
                 fields.len(),
                 self.columns.len()
             );
-            return Err(SyntaxError { line: *line, what });
+            return Err(SyntaxError { line: *line, message });
         }
 
         let mut cells = Vec::new();
@@ -136,7 +139,7 @@ impl Header {
         if field.text.trim_start().starts_with('"') {
             return Err(SyntaxError {
                 line,
-                what: "a quote must directly follow the delimiter; remove the space".into(),
+                message: "a quote must directly follow the delimiter; remove the space".into(),
             });
         }
         Ok(field.text.trim())
@@ -178,13 +181,14 @@ fn records(text: &str, delimiter: u8) -> impl Iterator<Item = Result<Record, Syn
         ReaderBuilder::new().delimiter(delimiter).has_headers(false).flexible(true).from_reader(text.as_bytes());
     let mut lines = LineCounter::new(text.as_bytes());
     let records = reader.into_records().map(move |record| {
-        let record = record.map_err(|error| SyntaxError { line: lines.line, what: error.to_string() })?;
+        let record = record.map_err(|error| SyntaxError { line: lines.line, message: error.to_string() })?;
         let start = record.position().and_then(|position| usize::try_from(position.byte()).ok()).unwrap_or_default();
         // The position precedes any empty lines.
         let source = text.get(start..).unwrap_or_default().trim_start_matches(['\r', '\n']);
         let line = lines.line_at(text.len() - source.len());
-        let what = "a quoted value is not closed, or has text after its closing quote; write a quote inside it as \"\"";
-        let fields = match_source(&record, source).ok_or_else(|| SyntaxError { line, what: what.to_owned() })?;
+        let message =
+            "a quoted value is not closed, or has text after its closing quote; write a quote inside it as \"\"";
+        let fields = match_source(&record, source).ok_or_else(|| SyntaxError { line, message: message.to_owned() })?;
         Ok(Record { line, fields })
     });
     records.filter(|record| !record.as_ref().is_ok_and(|record| record.fields.iter().all(Field::is_blank)))

@@ -93,10 +93,11 @@ impl TableJobs {
         let new: Vec<usize> = (0..self.count()).filter(|position| !indexes.contains_key(position)).collect();
 
         // An interrupted submission has already given a corrected row the index of its predecessor.
-        let kept: HashMap<u64, &EarlierRow> =
+        let current_rows: HashMap<u64, &EarlierRow> =
             earlier.iter().filter(|row| row.position.is_some()).map(|row| (row.index, row)).collect();
         let (interrupted, others): (Vec<&EarlierRow>, Vec<_>) = earlier.iter().partition(|row| {
-            row.owner == RowOwner::ThisTable && kept.get(&row.index).is_some_and(|successor| successor.id > row.id)
+            row.owner == RowOwner::ThisTable
+                && current_rows.get(&row.index).is_some_and(|successor| successor.id > row.id)
         });
 
         let corrected = corrected_rows(&others, new.len());
@@ -111,7 +112,7 @@ impl TableJobs {
         }
 
         let mut repair = Repair::pair(&corrected.iter().map(|row| row.id).collect::<Vec<_>>(), new);
-        repair.replaced.extend(interrupted.iter().map(|row| (row.id, kept[&row.index].position)));
+        repair.replaced.extend(interrupted.iter().map(|row| (row.id, current_rows[&row.index].position)));
         repair
     }
 

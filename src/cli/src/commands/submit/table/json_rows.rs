@@ -21,7 +21,7 @@ pub fn parse(text: &str) -> Result<Table, SyntaxError> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let invalid = |error: serde_json::Error| SyntaxError {
         line: error.line() as u64,
-        what: format!("invalid JSON: {}", explain_json(&text, &error).what),
+        message: format!("invalid JSON: {}", explain_json(&text, &error).what),
     };
 
     let objects: serde_json::Result<Vec<&RawValue>> = if text.trim_start().starts_with('[') {
@@ -37,7 +37,7 @@ pub fn parse(text: &str) -> Result<Table, SyntaxError> {
     for object in objects {
         // Each raw value borrows from `text`, so its address gives its offset.
         let line = lines.line_at(object.get().as_ptr().addr() - text.as_ptr().addr());
-        let error = |what: String| SyntaxError { line, what };
+        let error = |message: String| SyntaxError { line, message };
         let Members(members) = serde_json::from_str(object.get())
             .map_err(|_| error(r#"expected an object of parameters, such as {"lr": 0.1}"#.to_owned()))?;
 

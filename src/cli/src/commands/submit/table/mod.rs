@@ -73,7 +73,7 @@ impl Table {
         if WORKBOOK_SIGNATURES.iter().any(|signature| bytes.starts_with(signature)) {
             return Err(unreadable("it is a workbook or an archive; save the sheet as CSV in UTF-8".to_owned()));
         }
-        Self::parse(&bytes, input.name()).map_err(|error| unreadable(format!("line {}: {}", error.line, error.what)))
+        Self::parse(&bytes, input.name()).map_err(|error| unreadable(format!("line {}: {}", error.line, error.message)))
     }
 
     /// Chooses the format by the content, unless the file's name rules it out.
@@ -93,7 +93,7 @@ impl Table {
     /// Returns the position of the new column.
     fn add_column(&mut self, name: String, line: u64) -> Result<usize, SyntaxError> {
         if self.columns.len() == COLUMNS_MAX {
-            return Err(SyntaxError { line, what: format!("the table has more than {COLUMNS_MAX} columns") });
+            return Err(SyntaxError { line, message: format!("the table has more than {COLUMNS_MAX} columns") });
         }
         self.columns.push(name);
         Ok(self.columns.len() - 1)
@@ -101,8 +101,8 @@ impl Table {
 
     fn add_row(&mut self, row: Row) -> Result<(), SyntaxError> {
         if self.rows.len() == ROWS_MAX {
-            let what = format!("the table has more than {ROWS_MAX} rows; submit several smaller tables");
-            return Err(SyntaxError { line: row.line, what });
+            let message = format!("the table has more than {ROWS_MAX} rows; submit several smaller tables");
+            return Err(SyntaxError { line: row.line, message });
         }
         self.rows.push(row);
         Ok(())
@@ -138,7 +138,8 @@ impl<'t> LineCounter<'t> {
 /// Decodes UTF-8, or UTF-16 with a byte order mark. Guessing a legacy encoding would silently change values.
 fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
     let bytes = encoding::decode_with_bom(bytes);
-    let error_at = |offset: usize, what: String| SyntaxError { line: LineCounter::new(&bytes).line_at(offset), what };
+    let error_at =
+        |offset: usize, message: String| SyntaxError { line: LineCounter::new(&bytes).line_at(offset), message };
     if let Some(offset) = bytes.iter().position(|byte| *byte == 0) {
         return Err(error_at(offset, "the text contains a NUL byte; save the table as UTF-8".to_owned()));
     }

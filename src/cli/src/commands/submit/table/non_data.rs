@@ -19,15 +19,16 @@ pub fn check_title(line: u64, first: &[&str], second: &[&str]) -> Result<(), Syn
     if !is_one_cell || values(second) < 2 || second.iter().any(|text| number(text).is_some()) {
         return Ok(());
     }
-    let what = "this looks like a title, because the next row has more values; remove the rows above the column names, \
+    let message = "this looks like a title, because the next row has more values; remove the rows above the column names, \
                 or quote a value that contains the delimiter";
-    Err(SyntaxError { line, what: what.to_owned() })
+    Err(SyntaxError { line, message: message.to_owned() })
 }
 
 pub fn check_rows(table: &Table) -> Result<(), SyntaxError> {
     let reject = |row: &Row, content: &str| {
-        let what = format!("this looks like a row of {content}; remove it, or use JSON Lines if it is meant as a job");
-        Err(SyntaxError { line: row.line, what })
+        let message =
+            format!("this looks like a row of {content}; remove it, or use JSON Lines if it is meant as a job");
+        Err(SyntaxError { line: row.line, message })
     };
     match &*table.rows {
         [first, rest @ ..] if is_units(first, rest) => reject(first, "units"),

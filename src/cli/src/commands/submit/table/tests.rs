@@ -14,7 +14,7 @@ struct TestCli {
 
 /// Returns the rows as `name=value` pairs, or the error.
 fn read(file_name: &str, bytes: &[u8]) -> Result<String, String> {
-    let table = Table::parse(bytes, file_name).map_err(|error| format!("line {}: {}", error.line, error.what))?;
+    let table = Table::parse(bytes, file_name).map_err(|error| format!("line {}: {}", error.line, error.message))?;
     let cell = |cell: &Cell| format!("{}={}", table.columns[cell.column], cell.value.text());
     let rows = table.rows.iter().map(|row| row.cells.iter().map(cell).collect::<Vec<_>>().join("&"));
     Ok(rows.collect::<Vec<_>>().join("|"))
@@ -118,11 +118,13 @@ fn build_spec_substitutes_exact_column_names_once() {
     let spec = specs("a,b\n1,5% {a}\n", flags).remove(0);
 
     assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{A}", "{1}", "{a b}"]));
-    assert_eq!((&spec["cwd"], &spec["name"]), (&json!("/srv/1"), &json!("n1")));
+    assert_eq!(spec["cwd"], "/srv/1");
+    assert_eq!(spec["name"], "n1");
     assert_eq!(spec["stdout_file"], "o-1-%j-5%% {a}");
     let env = json!({ "E": "5% {a}", "RAFTQ_INDEX": "1", "RAFTQ_PARAM_a": "1", "RAFTQ_PARAM_b": "5% {a}" });
     assert_eq!(spec["env"], env);
-    assert_eq!((&spec["index"], &spec["params"]), (&json!(1), &json!({ "a": "1", "b": "5% {a}" })));
+    assert_eq!(spec["index"], json!(1));
+    assert_eq!(spec["params"], json!({ "a": "1", "b": "5% {a}" }));
 }
 
 #[test]
@@ -145,9 +147,10 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
     };
     let first = keys("a,b\n1,x\n2,x\n1,x\n");
     let second = keys("b;a\nx;3\nx;2\nx;1\n");
-    assert_eq!((&first[0], &first[1]), (&second[2], &second[1]));
-    assert!(first[0] != first[1]);
-    assert!(first[0] != first[2]);
+    assert_eq!(first[0], second[2]);
+    assert_eq!(first[1], second[1]);
+    assert_ne!(first[0], first[1]);
+    assert_ne!(first[0], first[2]);
     assert!(!first.contains(&second[0]));
     assert!(!raftq_api::is_first_part(first[0].as_str().expect("a key")), "a node would add the index");
 }
