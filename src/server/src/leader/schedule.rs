@@ -256,7 +256,7 @@ mod tests {
 
         review.detect_clock_jump(&clock);
         assert!(review.after.is_some());
-        assert!(review.next_chunk(&schedules, WallMs(HOUR)).is_empty());
+        assert_eq!(review.next_chunk(&schedules, WallMs(HOUR)).len(), 0);
         assert!(review.after.is_none());
 
         clock.advance_ms(5 * HOUR);

@@ -159,7 +159,7 @@ mod tests {
 
         (GC_THRESHOLD + 1..GC_THRESHOLD + 4).for_each(|number| make(&queue, number, "valid", None));
         remove_stale_tokens(&queue).await;
-        assert!(!exists(1), "the last one says what the jobs of its user may do");
+        assert!(!exists(1));
         assert!(exists(2), "the last one says what the jobs of its user may do");
         assert!(exists(3), "it says the same for people without tokens");
         assert!(exists(4), "valid tokens stay");

@@ -140,7 +140,7 @@ mod tests {
         };
         let listeners = Listeners::open(&listen).unwrap();
         std::net::TcpStream::connect(("127.0.0.1", free)).unwrap();
-        assert!(!listeners.api.is_empty());
+        assert_ne!(listeners.api.len(), 0);
         assert_eq!(listeners.peer.len(), 1);
     }
 }

@@ -33,13 +33,15 @@ pub async fn wait_for_permission(node: &Node) {
     while !node.request_stop_permission().await {
         if Instant::now() >= until {
             if !is_pool_busy(node).await {
-                return tracing::warn!("stopping without the leader's permission: the request timed out");
+                tracing::warn!("stopping without the leader's permission: the request timed out");
+                return;
             }
             until += PERMISSION_TIMEOUT;
             systemd::notify(&format!("EXTEND_TIMEOUT_USEC={}", SERVICE_STOP_EXTENSION.as_micros()));
         }
 
-        if !std::mem::replace(&mut is_logged, true) {
+        if !is_logged {
+            is_logged = true;
             tracing::info!("waiting for the leader's running jobs: the leader needs this node for its majority");
         }
         sleep(POLL_INTERVAL).await;

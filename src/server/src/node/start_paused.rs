@@ -14,7 +14,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// serves its peers, and before it starts the leader's tasks or serves clients.
 pub async fn pause_all_queues(node: &Node, mut signals: TerminationSignals) {
     if node.cluster().is_none() {
-        return tracing::warn!("--paused has no effect, because this node belongs to no cluster yet");
+        tracing::warn!("--paused has no effect, because this node belongs to no cluster yet");
+        return;
     }
 
     tracing::info!("waiting for a majority, in order to pause all queues before serving clients");

@@ -52,7 +52,9 @@ impl Redaction {
         let mut hidden = BTreeSet::new();
         parts.blocked_by.retain(|blocker| {
             let is_visible = blocker.queue.as_ref().is_some_and(|queue| scope.includes_job(rows, blocker.id, queue));
-            hidden.extend((!is_visible).then_some(blocker.id.0));
+            if !is_visible {
+                hidden.insert(blocker.id.0);
+            }
             is_visible
         });
 

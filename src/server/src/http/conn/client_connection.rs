@@ -335,8 +335,9 @@ mod tests {
     #[tokio::test]
     async fn oldest_anonymous_client_is_evicted_but_authenticated_stays() {
         let limiter = Arc::<AnonymousLimiter>::default();
-        let (known, (silent, silent_task)) = (anonymous_client(&limiter), anonymous_client(&limiter));
-        known.0.mark_authenticated(None);
+        let (authenticated, authenticated_task) = anonymous_client(&limiter);
+        let (silent, silent_task) = anonymous_client(&limiter);
+        authenticated.mark_authenticated(None);
 
         let others: Vec<_> = (1..CONNECTIONS_MAX).map(|_| anonymous_client(&limiter)).collect();
         tokio::task::yield_now().await;
@@ -345,8 +346,8 @@ mod tests {
         let _one_more = anonymous_client(&limiter);
         assert!(silent_task.await.is_err_and(|error| error.is_cancelled()));
         assert!(silent.is_anonymous());
-        assert!(!known.1.is_finished());
-        assert!(!known.0.is_anonymous());
+        assert!(!authenticated_task.is_finished());
+        assert!(!authenticated.is_anonymous());
 
         drop(others);
         assert_eq!(limiter.lock().open.len(), 1, "those who go leave no trace");
@@ -355,12 +356,15 @@ mod tests {
     #[tokio::test]
     async fn anonymous_client_with_timely_request_stays_connected() {
         let limiter = Arc::<AnonymousLimiter>::default();
-        let ((_silent, silent), (asking, other)) = (anonymous_client(&limiter), anonymous_client(&limiter));
+        let (_silent, silent_task) = anonymous_client(&limiter);
+        let (active, active_task) = anonymous_client(&limiter);
+
         let began = Instant::now();
-        asking.slot.as_ref().expect("a stranger").limiter.record_request(1, began + TIMEOUT / 2);
+        active.slot.as_ref().unwrap().limiter.record_request(1, began + TIMEOUT / 2);
         limiter.close_expired(began + TIMEOUT);
-        assert!(silent.await.is_err());
-        assert!(!other.is_finished());
+
+        assert!(silent_task.await.is_err());
+        assert!(!active_task.is_finished());
     }
 
     #[test]

@@ -18,10 +18,10 @@ const ANONYMOUS_READ_BYTES_MAX: usize = 8 << 10;
 
 /// A handle to the stream. Only the connection's task may poll the stream, because a socket wakes a single reader.
 #[derive(Clone, Debug)]
-pub struct Http1Stream(Arc<Shared>);
+pub struct Http1Stream(Arc<SharedStream>);
 
 #[derive(Debug)]
-struct Shared {
+struct SharedStream {
     stream: Mutex<PeekableStream>,
     client: Arc<ClientConnection>,
 }
@@ -35,7 +35,7 @@ struct PeekableStream {
 
 impl Http1Stream {
     pub fn new(stream: MaybeTlsStream, client: Arc<ClientConnection>) -> Self {
-        Self(Arc::new(Shared { stream: Mutex::new(PeekableStream { stream, peeked: None }), client }))
+        Self(Arc::new(SharedStream { stream: Mutex::new(PeekableStream { stream, peeked: None }), client }))
     }
 
     /// Completes when the client has closed its sending side. Unread pipelined requests hide the end of the stream.

@@ -19,7 +19,7 @@ use crate::http::{HttpState, LiveOutput, LiveText};
 /// The attempt that a client requested.
 #[derive(Clone, Debug)]
 pub struct SelectedAttempt {
-    pub run: AttemptId,
+    pub attempt_id: AttemptId,
     pub op: u32,
     pub number: u32,
     /// The attempt's record, once the attempt has finished.
@@ -42,9 +42,9 @@ impl SelectedAttempt {
     }
 
     /// Looks up the same attempt again. Returns `None` if newer records have evicted the attempt's record.
-    pub fn refresh(parts: &JobParts, run: AttemptId) -> Option<Self> {
-        let running = Self::running(parts).filter(|running| running.run == run);
-        running.or_else(|| Self::newest(parts, |_, attempt| attempt.lease == run.lease))
+    pub fn refresh(parts: &JobParts, attempt_id: AttemptId) -> Option<Self> {
+        let running = Self::running(parts).filter(|running| running.attempt_id == attempt_id);
+        running.or_else(|| Self::newest(parts, |_, attempt| attempt.lease == attempt_id.lease))
     }
 
     fn running(parts: &JobParts) -> Option<Self> {
@@ -52,15 +52,15 @@ impl SelectedAttempt {
         let lease = job.lease().filter(|_| matches!(job.status(), Status::Running | Status::Canceling))?;
         let op = job.current() as u32;
         let number = job.current_op().runs().attempts;
-        Some(Self { run: AttemptId { job: job.id, lease: lease.id }, op, number, record: None })
+        Some(Self { attempt_id: AttemptId { job: job.id, lease: lease.id }, op, number, record: None })
     }
 
     fn newest(parts: &JobParts, is_selected: impl Fn(u32, &Attempt) -> bool) -> Option<Self> {
         let recorded = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
         let selected = recorded.filter(|(op, attempt)| is_selected(*op, attempt));
         let (op, attempt) = selected.max_by_key(|(_, attempt)| attempt.lease)?;
-        let run = AttemptId { job: parts.job.id, lease: attempt.lease };
-        Some(Self { run, op, number: attempt.number, record: Some(attempt.clone()) })
+        let attempt_id = AttemptId { job: parts.job.id, lease: attempt.lease };
+        Some(Self { attempt_id, op, number: attempt.number, record: Some(attempt.clone()) })
     }
 }
 
@@ -90,7 +90,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub struct OutputReader {
     http: Arc<HttpState>,
-    run: AttemptId,
+    attempt_id: AttemptId,
     stream: Stream,
     is_running: bool,
     /// The wall-clock time at which the attempt finished.
@@ -108,7 +108,16 @@ impl OutputReader {
         let ended_ms = chosen.record.as_ref().and_then(|record| record.ended_at).map_or(0, |at| at.0);
         let http = Arc::clone(http);
         let is_running = chosen.record.is_none();
-        Self { http, run: chosen.run, stream, is_running, ended_ms, texts, holder: None, unasked: BTreeSet::new() }
+        Self {
+            http,
+            attempt_id: chosen.attempt_id,
+            stream,
+            is_running,
+            ended_ms,
+            texts,
+            holder: None,
+            unasked: BTreeSet::new(),
+        }
     }
 
     /// Continues an earlier read of the same attempt, querying the member that had the stream first.
@@ -116,8 +125,8 @@ impl OutputReader {
         Self { holder: before.and_then(|before| before.holder), ..self }
     }
 
-    pub fn run(&self) -> AttemptId {
-        self.run
+    pub fn attempt_id(&self) -> AttemptId {
+        self.attempt_id
     }
 
     pub fn stream(&self) -> Stream {
@@ -182,7 +191,7 @@ impl OutputReader {
         self.holder = location.node;
         self.unasked = location.unasked;
         if self.is_running && self.holder.is_none() {
-            self.texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
+            self.texts = InlineOutput::from_live_output(&self.http, self.attempt_id, self.stream).await;
         }
         if self.texts.source == RecordedText::Omitted {
             // The placeholder is not part of the output, so it is served only if there are no files.
@@ -208,10 +217,10 @@ impl OutputReader {
     async fn locate_files(&self, from: u64) -> OutputLocation {
         let outputs = self.http.node.outputs();
         if !self.is_running {
-            return outputs.find(self.run, self.stream, from, self.texts.total).await;
+            return outputs.find(self.attempt_id, self.stream, from, self.texts.total).await;
         }
         tokio::select! {
-            location = outputs.find(self.run, self.stream, from, None) => location,
+            location = outputs.find(self.attempt_id, self.stream, from, None) => location,
             location = self.wait_for_output(from) => location,
         }
     }
@@ -222,13 +231,13 @@ impl OutputReader {
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             if let Some(holder) = self.holder {
-                let stored = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
+                let stored = self.http.node.outputs().read(holder, self.attempt_id, self.stream, from, 0).await;
                 if stored.as_ref().is_some_and(|stored| stored.begins <= from && stored.whole_to > from) {
                     return OutputLocation { node: Some(holder), best_chunk: stored, unasked: self.unasked.clone() };
                 }
             } else {
                 // Short output is not in a file yet.
-                let texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
+                let texts = InlineOutput::from_live_output(&self.http, self.attempt_id, self.stream).await;
                 if texts.read(from, 1).is_some() {
                     return OutputLocation::default();
                 }
@@ -249,7 +258,7 @@ impl OutputReader {
         let bytes_max = bytes_max.min(CHUNK_BYTES_MAX as u64);
         if let Some(holder) = self.holder
             && let Some(chunk) =
-                self.http.node.outputs().read(holder, self.run, self.stream, at, bytes_max as u32).await
+                self.http.node.outputs().read(holder, self.attempt_id, self.stream, at, bytes_max as u32).await
             && chunk.begins == at
             && !chunk.bytes.is_empty()
         {
@@ -310,8 +319,9 @@ impl InlineOutput {
         Self { parts, total, is_whole, is_lossy, source: RecordedText::Retained }
     }
 
-    async fn from_live_output(http: &HttpState, run: AttemptId, stream: Stream) -> Self {
-        let live = http.pool.output(run.job, run.lease).await.or_else(|| http.live_output.get(run.lease));
+    async fn from_live_output(http: &HttpState, attempt_id: AttemptId, stream: Stream) -> Self {
+        let live =
+            http.pool.output(attempt_id.job, attempt_id.lease).await.or_else(|| http.live_output.get(attempt_id.lease));
         let Some(LiveOutput { stdout, stderr, .. }) = live else { return Self::default() };
         let LiveText { text, total } = if stream == Stream::Stdout { stdout } else { stderr };
         let begins = total.unwrap_or(0).saturating_sub(text.chars().map(original_char_length).sum());

@@ -215,11 +215,11 @@ impl TestCluster {
         (0..self.nodes.len()).find(|at| *at != leader && self.nodes[*at].node.is_some()).expect("there is a follower")
     }
 
-    /// Polls until `check` returns true. `what` completes the phrase "waiting for".
-    async fn until(&self, what: &str, mut check: impl AsyncFnMut() -> bool) {
+    /// Polls until `check` returns true. `condition` completes the phrase "waiting for".
+    async fn until(&self, condition: &str, mut check: impl AsyncFnMut() -> bool) {
         let deadline = Instant::now() + TEST_TIMEOUT;
         while !check().await {
-            assert!(Instant::now() < deadline, "timed out waiting for {what}");
+            assert!(Instant::now() < deadline, "timed out waiting for {condition}");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

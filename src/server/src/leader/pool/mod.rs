@@ -222,7 +222,8 @@ impl<Q: QueueHandle> Pool<Q> {
                 }
                 CommandResponse::Refused(refusal) => holder.handle_rejection(&(&refusal).into()),
                 response => {
-                    return tracing::error!(answer = ?response, "unexpected response to the pool's final reports");
+                    tracing::error!(answer = ?response, "unexpected response to the pool's final reports");
+                    return;
                 }
             };
             if instructions.contains(&HolderInstruction::Pause) {

@@ -71,7 +71,9 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(inputs.certificates);
     problems.extend(credentials::token_problems(state.access(), &departed_tokens(state, now), now));
     problems.extend(inputs.no_outputs.map(|why| output_problem(status.id, &why)));
-    problems.extend(inputs.is_shedding.then(overload_problem));
+    if inputs.is_shedding {
+        problems.push(overload_problem());
+    }
     problems.extend(failing_queue_problems(&inputs.failing));
     problems.extend(stuck_workers::stuck_worker_problems(state, scope));
     problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));

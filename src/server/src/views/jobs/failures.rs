@@ -315,7 +315,9 @@ impl<'a> FailureGroup<'a> {
         {
             view.queues.insert(position, job.queue.to_string());
         }
-        self.live.extend((!job.status.is_final()).then_some(job.id));
+        if !job.status.is_final() {
+            self.live.push(job.id);
+        }
         self.lines.extend(job.line.as_deref());
 
         let is_blocking = blocking.contains(&job.id);

@@ -104,7 +104,9 @@ fn explain_outcome(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
     }
 
     let has_output = failed.is_some_and(|attempt| attempt.stdout.is_some() || attempt.stderr.is_some());
-    lines.extend(has_output.then(|| format!("`raftq show {id} --output` shows what it wrote")));
+    if has_output {
+        lines.push(format!("`raftq show {id} --output` shows what it wrote"));
+    }
     lines.extend(failed.and_then(|attempt| output_files_note(parts, attempt)));
 
     lines.push(match status {

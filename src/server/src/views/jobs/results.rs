@@ -197,7 +197,9 @@ impl<'a> ResultReader<'a> {
     fn push(&mut self, record: ResultRecord) -> bool {
         let bytes = record.result.iter().chain(&record.params).map(|json| json.get().len()).sum::<usize>();
         let fits = self.budget.try_add((bytes + 2 * record.error.as_ref().map_or(0, String::len)) as u64);
-        self.page.results.extend(fits.then_some(record));
+        if fits {
+            self.page.results.push(record);
+        }
         fits
     }
 }

@@ -110,7 +110,9 @@ impl WorkflowSummarizer<'_> {
         let mut children = Vec::new();
         scan_children(self.rows, (id, 0), |(position, index), child, outcome| {
             let is_own = position == id.position && index < count_max;
-            children.extend(is_own.then(|| describe_child(child.id, outcome.as_deref())));
+            if is_own {
+                children.push(describe_child(child.id, outcome.as_deref()));
+            }
             is_own
         });
 

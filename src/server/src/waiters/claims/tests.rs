@@ -131,7 +131,8 @@ fn dispatch_with_more_jobs_than_one_forecast_reaches_every_claim() {
     let claims = ClaimQueue::default();
     let mut leader = Leader::new(&claims);
     let greedy = Claim { max: 300, ..claim("a") };
-    let (first, second) = (leader.wait(&greedy), leader.wait(&claim("b")));
+    let first = leader.wait(&greedy);
+    let second = leader.wait(&claim("b"));
 
     let mut spec = Spec::of_ops(vec![OpSpec::new("work", Payload::Text("".into()))]);
     spec.queue = "q".into();
@@ -285,9 +286,9 @@ fn close_all_ends_every_claim_and_does_not_block_later_claims() {
 
     drop((in_flight, idle, later));
     let waiting = claims.lock();
-    assert!(waiting.claims.is_empty());
-    assert!(waiting.queues.is_empty());
-    assert!(waiting.by_key.is_empty());
+    assert_eq!(waiting.claims.len(), 0);
+    assert_eq!(waiting.queues.len(), 0);
+    assert_eq!(waiting.by_key.len(), 0);
 }
 
 #[test]

@@ -21,16 +21,16 @@ const RELEASES_PER_ENTRY_MAX: usize = 1_000;
 /// would become a write. The members require an administrator's token, so a client of the admin socket gets only this
 /// node's data.
 pub async fn last_used_on_peers(call: &ApiRequest) -> BTreeMap<TokenId, WallMs> {
-    let mut seen = BTreeMap::new();
+    let mut last_uses = BTreeMap::new();
     if call.principal.verified_token().is_none() {
-        return seen;
+        return last_uses;
     }
     for view in query_other_members::<TokenListResponse>(call).await.into_iter().flat_map(|response| response.tokens) {
         if let Some(at) = view.last_used_at {
-            seen.entry(view.id).and_modify(|known: &mut WallMs| *known = at.max(*known)).or_insert(at);
+            last_uses.entry(view.id).and_modify(|known: &mut WallMs| *known = at.max(*known)).or_insert(at);
         }
     }
-    seen
+    last_uses
 }
 
 /// Requeues the jobs that the workers of this token's user hold. The state machine does not let another user's token

@@ -66,7 +66,9 @@ impl BulkChunk {
         match treatment {
             Treatment::Apply => {
                 self.chosen.push((id, version));
-                self.chain_starts.extend(job.starts_chain().then_some(id));
+                if job.starts_chain() {
+                    self.chain_starts.push(id);
+                }
             }
             Treatment::ReportUnchanged => {
                 self.unchanged.push(JobBrief { id, status: job.status(), version, changed: false });
@@ -244,7 +246,9 @@ impl BulkSelection {
             let mut chunk = BulkChunk { index: result.index, ..BulkChunk::default() };
             for (id, parts) in ids.into_iter().zip(result.value) {
                 let Some(mut parts) = parts else {
-                    chunk.chosen.extend(is_named.then(|| missing_job(&view, &selection, id)).flatten());
+                    if is_named {
+                        chunk.chosen.extend(missing_job(&view, &selection, id));
+                    }
                     continue;
                 };
                 if !selector.matches(&*result.rows, &mut parts) {

@@ -37,10 +37,11 @@ pub fn find_leased(
             // Without a recorded user, only a lease of the pool is known to belong to someone else.
             None => current_lease.holder.leader_term.is_some(),
         };
-        match (is_held_by_other_user, verified.is_required) {
-            (true, true) => return Err(stale()),
-            (true, false) => call.http.observe(&call.context, &call.principal, Denial::OtherHolder.reason()),
-            (false, _) => {}
+        if is_held_by_other_user {
+            if verified.is_required {
+                return Err(stale());
+            }
+            call.http.observe(&call.context, &call.principal, Denial::OtherHolder.reason());
         }
     }
 

@@ -48,8 +48,8 @@ pub async fn stderr(
 /// Stores a piece and responds with the offset of the first byte that this node is missing. The worker resumes from
 /// that offset, regardless of what it has sent to other nodes.
 async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiRequest) -> JsonResult<UploadResponse> {
-    let run = AttemptId { job, lease: LeaseId(params.lease) };
-    check_lease_holder(&call, run).await?;
+    let attempt_id = AttemptId { job, lease: LeaseId(params.lease) };
+    check_lease_holder(&call, attempt_id).await?;
     let UploadQuery { from, skip, last, .. } = params;
     if from > OFFSET_MAX {
         return Err(ApiError::Http(
@@ -57,7 +57,7 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
         ));
     }
 
-    let chunk = UploadChunk { run, stream, from, skip, last, bytes: call.body.clone() };
+    let chunk = UploadChunk { run: attempt_id, stream, from, skip, last, bytes: call.body.clone() };
     let outputs = call.http.node.outputs();
     let next =
         outputs.local_store().receive(chunk, ChunkOrigin::Worker).await.map_err(|StoreError { error, .. }| {
@@ -70,14 +70,14 @@ async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiR
 
 /// Checks that the client is the lease holder, since only the holder can upload output. This node may not have applied
 /// the lease yet.
-async fn check_lease_holder(call: &ApiRequest, run: AttemptId) -> Result<(), ApiError> {
-    let known = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
-    if matches!(lease_ownership(call, &known, run), LeaseOwnership::Owned) {
+async fn check_lease_holder(call: &ApiRequest, attempt_id: AttemptId) -> Result<(), ApiError> {
+    let local_view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
+    if matches!(lease_ownership(call, &local_view, attempt_id), LeaseOwnership::Owned) {
         return Ok(());
     }
-    match lease_ownership(call, &call.view().await?, run) {
+    match lease_ownership(call, &call.view().await?, attempt_id) {
         LeaseOwnership::Owned => Ok(()),
-        LeaseOwnership::OtherUser if call.principal.verified_token().is_some_and(|known| !known.is_required) => {
+        LeaseOwnership::OtherUser if call.principal.verified_token().is_some_and(|verified| !verified.is_required) => {
             call.http.observe(&call.context, &call.principal, Denial::OtherHolder.reason());
             Ok(())
         }
@@ -85,7 +85,7 @@ async fn check_lease_holder(call: &ApiRequest, run: AttemptId) -> Result<(), Api
         LeaseOwnership::OtherUser | LeaseOwnership::NeverLeased => {
             Err(ApiError::new(ErrorCode::StaleLease, "the job was not held under this lease, or too long ago"))
         }
-        LeaseOwnership::Missing => Err(call.job_not_found(run.job)),
+        LeaseOwnership::Missing => Err(call.job_not_found(attempt_id.job)),
     }
 }
 
@@ -98,29 +98,30 @@ enum LeaseOwnership {
     Missing,
 }
 
-fn lease_ownership(call: &ApiRequest, view: &StateView, run: AttemptId) -> LeaseOwnership {
-    let WithRows { rows, value, .. } = read::read_job(view, run.job, &[]);
+fn lease_ownership(call: &ApiRequest, view: &StateView, attempt_id: AttemptId) -> LeaseOwnership {
+    let WithRows { rows, value, .. } = read::read_job(view, attempt_id.job, &[]);
     let is_in_scope = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
     let Some(mut parts) = value.filter(|parts| is_in_scope(&parts.job.shape.queue)) else {
         return LeaseOwnership::Missing;
     };
 
     let ownership = |is_other: bool| if is_other { LeaseOwnership::OtherUser } else { LeaseOwnership::Owned };
-    let user = call.principal.verified_token().map(|known| &*known.token.user);
-    if let Some(lease) = parts.job.lease().filter(|lease| lease.id == run.lease) {
-        let is_held_by_other_user = |user: &str| match rows.get(&RowKey::HeldBy(run.job)) {
+    let user = call.principal.verified_token().map(|verified| &*verified.token.user);
+    if let Some(lease) = parts.job.lease().filter(|lease| lease.id == attempt_id.lease) {
+        let is_held_by_other_user = |user: &str| match rows.get(&RowKey::HeldBy(attempt_id.job)) {
             Some(Row::User(holder)) => *holder != *user,
+            // Without a recorded user, only a lease of the pool is known to belong to someone else.
             _ => lease.holder.leader_term.is_some(),
         };
         return ownership(user.is_some_and(is_held_by_other_user));
     }
 
-    if let Some(Row::User(holder)) = rows.get(&RowKey::WasHeldBy(run.job, run.lease.0)) {
+    if let Some(Row::User(holder)) = rows.get(&RowKey::WasHeldBy(attempt_id.job, attempt_id.lease.0)) {
         return ownership(user.is_some_and(|user| *holder != *user));
     }
 
     read::load_fields(&*rows, &mut parts, &[Field::Ops]);
-    let Some(attempt) = parts.attempts.values().flatten().find(|attempt| attempt.lease == run.lease) else {
+    let Some(attempt) = parts.attempts.values().flatten().find(|attempt| attempt.lease == attempt_id.lease) else {
         return LeaseOwnership::NeverLeased;
     };
 

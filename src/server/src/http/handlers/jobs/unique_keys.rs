@@ -249,7 +249,9 @@ pub async fn report_differences(
                 [&new, &old].map(|spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>());
             let differs_in_jobs = dependencies_differ(rows, id, &requested, &awaited);
             let differs_in_groups = awaited_groups(&new) != awaited_groups(&old);
-            differs.extend((differs_in_jobs || differs_in_groups).then(|| "depends".into()));
+            if differs_in_jobs || differs_in_groups {
+                differs.push("depends".into());
+            }
             Some((at, differs))
         });
         Ok(compared.collect::<Vec<_>>())

@@ -41,11 +41,11 @@ impl BodyReader {
     }
 
     /// Reads from `from` until the attempt finishes. The stream is known to have at least `length` bytes.
-    pub fn following(call: ApiRequest, reading: OutputReader, from: u64, length: u64) -> Self {
-        let key = (reading.run(), reading.stream());
-        let contents = OutputCursor::following(&call.http, reading.clone(), length).into_contents();
+    pub fn following(call: ApiRequest, reader: OutputReader, from: u64, length: u64) -> Self {
+        let key = (reader.attempt_id(), reader.stream());
+        let contents = OutputCursor::following(&call.http, reader.clone(), length).into_contents();
         let subscription = call.http.output_watchers.subscribe(key, length, contents);
-        let cursor = OutputCursor::following(&call.http, reading, from);
+        let cursor = OutputCursor::following(&call.http, reader, from);
         let catch_up_to = subscription.start.max(length);
         Self { subscription: Some(subscription), catch_up_to, ..Self::new(call, cursor, OnGap::Mark) }
     }

@@ -30,7 +30,7 @@ const UPDATE_BYTES_MAX: u64 = 256 << 10;
 
 pub struct OutputCursor {
     http: Arc<HttpState>,
-    reading: OutputReader,
+    reader: OutputReader,
     offset: u64,
     /// Where to stop. `None` while the stream can grow.
     end: Option<u64>,
@@ -41,14 +41,14 @@ pub struct OutputCursor {
 
 impl OutputCursor {
     /// Reads from `offset` up to `end`.
-    pub fn bounded(http: &Arc<HttpState>, reading: OutputReader, offset: u64, end: u64) -> Self {
-        Self { end: Some(end), member_timeout: Duration::ZERO, ..Self::following(http, reading, offset) }
+    pub fn bounded(http: &Arc<HttpState>, reader: OutputReader, offset: u64, end: u64) -> Self {
+        Self { end: Some(end), member_timeout: Duration::ZERO, ..Self::following(http, reader, offset) }
     }
 
     /// Reads from `offset` until the attempt finishes.
-    pub fn following(http: &Arc<HttpState>, reading: OutputReader, offset: u64) -> Self {
+    pub fn following(http: &Arc<HttpState>, reader: OutputReader, offset: u64) -> Self {
         let http = Arc::clone(http);
-        Self { http, reading, offset, end: None, poll_interval: POLL_INTERVAL_MIN, member_timeout: MEMBER_TIMEOUT }
+        Self { http, reader, offset, end: None, poll_interval: POLL_INTERVAL_MIN, member_timeout: MEMBER_TIMEOUT }
     }
 
     pub fn offset(&self) -> u64 {
@@ -69,13 +69,13 @@ impl OutputCursor {
 
         let content = loop {
             let started = Instant::now();
-            let gap_end = match self.reading.next(self.offset, limit).await {
+            let gap_end = match self.reader.next(self.offset, limit).await {
                 Some((offset, bytes)) if offset == self.offset => break StreamContent::Bytes(bytes),
                 Some((offset, _)) => offset,
                 None => self.end?,
             };
 
-            if self.reading.unasked.is_empty() || self.member_timeout.is_zero() {
+            if self.reader.unasked.is_empty() || self.member_timeout.is_zero() {
                 break StreamContent::Gap(gap_end - self.offset);
             }
             tokio::time::sleep(POLL_INTERVAL_MIN).await;
@@ -95,11 +95,11 @@ impl OutputCursor {
     pub async fn wait(&mut self) -> io::Result<()> {
         tokio::time::sleep(self.poll_interval).await;
         self.poll_interval = (self.poll_interval * 2).min(POLL_INTERVAL_MAX);
-        let chosen = current_attempt(&self.http, self.reading.run()).await?;
+        let chosen = current_attempt(&self.http, self.reader.attempt_id()).await?;
         let chosen = chosen.ok_or_else(|| io::Error::other("the attempt was deleted before its end was read"))?;
-        self.reading = OutputReader::new(&self.http, &chosen, self.reading.stream()).resume_from(Some(&self.reading));
+        self.reader = OutputReader::new(&self.http, &chosen, self.reader.stream()).resume_from(Some(&self.reader));
         if chosen.record.is_some() {
-            self.end = Some(self.reading.extent(self.offset).await.end);
+            self.end = Some(self.reader.extent(self.offset).await.end);
         }
         Ok(())
     }
@@ -127,14 +127,14 @@ impl OutputCursor {
 }
 
 /// Returns `None` if the job was deleted, or newer attempts have displaced this one's record.
-async fn current_attempt(http: &HttpState, run: AttemptId) -> io::Result<Option<SelectedAttempt>> {
+async fn current_attempt(http: &HttpState, attempt_id: AttemptId) -> io::Result<Option<SelectedAttempt>> {
     if http.waiters.is_shut_down() {
         return Err(io::Error::other("this node is stopping"));
     }
     let view = http.unguarded_view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
     let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
-    let result = read::read_job(&view, run.job, &[]);
+    let result = read::read_job(&view, attempt_id.job, &[]);
     let Some(mut parts) = result.value else { return Ok(None) };
     read::load_fields(&*result.rows, &mut parts, &[Field::Ops]);
-    Ok(SelectedAttempt::refresh(&parts, run))
+    Ok(SelectedAttempt::refresh(&parts, attempt_id))
 }

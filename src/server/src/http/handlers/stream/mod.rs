@@ -145,8 +145,8 @@ async fn follow_first_attempt(
     params: StreamQuery,
 ) -> io::Result<Option<BodyReader>> {
     let Some(chosen) = wait_for_attempt(&call, id, params).await? else { return Ok(None) };
-    let reading = OutputReader::new(&call.http, &chosen, stream);
-    Ok(Some(BodyReader::following(call, reading, params.from, 0)))
+    let reader = OutputReader::new(&call.http, &chosen, stream);
+    Ok(Some(BodyReader::following(call, reader, params.from, 0)))
 }
 
 /// Waits, without polling, until the job starts. Returns `None` if the job finishes or is deleted first, or if the
@@ -184,24 +184,24 @@ async fn attempt_response(
     stream: Stream,
     params: StreamQuery,
 ) -> Result<Response, ApiError> {
-    let mut reading = OutputReader::new(&call.http, chosen, stream);
-    let extent = reading.extent(params.from).await;
-    if chosen.record.is_none() && !reading.has_source() {
+    let mut reader = OutputReader::new(&call.http, chosen, stream);
+    let extent = reader.extent(params.from).await;
+    if chosen.record.is_none() && !reader.has_source() {
         // A running command's first bytes are in no file yet. Only the leader has them.
         call.leader_only().await?;
     }
 
     let is_complete = extent.begins == params.from.min(extent.end) && extent.whole_to == extent.end;
-    let is_final = is_complete && extent.end > 0 && reading.is_confirmed(extent);
-    let unasked = if is_final { BTreeSet::new() } else { reading.unasked.clone() };
-    let is_incomplete = !is_complete || reading.is_inexact(extent);
+    let is_final = is_complete && extent.end > 0 && reader.is_confirmed(extent);
+    let unasked = if is_final { BTreeSet::new() } else { reader.unasked.clone() };
+    let is_incomplete = !is_complete || reader.is_inexact(extent);
 
     // The output of a running attempt still changes, so it has no validator.
-    let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.run.lease));
+    let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.attempt_id.lease));
     let range = ByteRange::requested(call.context.method(), &call.headers, etag.as_deref());
 
     let mut response = match range.filter(|_| !params.follow && params.from == 0) {
-        Some(range) => partial_response(call, chosen, reading, extent, range).await?,
+        Some(range) => partial_response(call, chosen, reader, extent, range).await?,
         None => {
             if !is_complete {
                 // The line that marks a gap shifts all later bytes, so a download must not resume from this body.
@@ -211,7 +211,7 @@ async fn attempt_response(
             let length = (is_complete && !params.follow).then_some(extent.end.saturating_sub(params.from));
             // The line that marks a gap could push the end of the output beyond an announced length.
             let on_gap = if length.is_some() { OnGap::Abort } else { OnGap::Mark };
-            let mut response = full_body(call, reading, extent, params, on_gap).into_response();
+            let mut response = full_body(call, reader, extent, params, on_gap).into_response();
             if let Some(length) = length {
                 response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
             }
@@ -221,7 +221,7 @@ async fn attempt_response(
 
     let headers = response.headers_mut();
     headers.insert(&ATTEMPT, header_value(format!("{}.{}", chosen.op, chosen.number))?);
-    headers.insert(&LEASE, HeaderValue::from(chosen.run.lease.0));
+    headers.insert(&LEASE, HeaderValue::from(chosen.attempt_id.lease.0));
     if let Some(etag) = etag {
         headers.insert(header::ETAG, header_value(etag)?);
     }
@@ -234,11 +234,11 @@ async fn attempt_response(
     Ok(response)
 }
 
-fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: StreamQuery, on_gap: OnGap) -> Body {
+fn full_body(call: ApiRequest, reader: OutputReader, extent: Extent, params: StreamQuery, on_gap: OnGap) -> Body {
     if params.follow {
-        return BodyReader::following(call, reading, params.from, extent.end).into_body();
+        return BodyReader::following(call, reader, params.from, extent.end).into_body();
     }
-    let cursor = OutputCursor::bounded(&call.http, reading, params.from, extent.end);
+    let cursor = OutputCursor::bounded(&call.http, reader, params.from, extent.end);
     BodyReader::new(call, cursor, on_gap).into_body()
 }
 
@@ -246,7 +246,7 @@ fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: St
 async fn partial_response(
     call: ApiRequest,
     chosen: &SelectedAttempt,
-    mut reading: OutputReader,
+    mut reader: OutputReader,
     extent: Extent,
     range: ByteRange,
 ) -> Result<Response, ApiError> {
@@ -254,7 +254,7 @@ async fn partial_response(
         ByteRange::From(first, last) => (first, last),
         ByteRange::Last(count) => (extent.end.saturating_sub(count), None),
     };
-    let extent = if first == 0 { extent } else { reading.extent(first).await };
+    let extent = if first == 0 { extent } else { reader.extent(first).await };
     let end = last.map_or(extent.whole_to, |last| extent.whole_to.min(last.saturating_add(1)));
 
     // The total length is unknown while the command runs.
@@ -262,10 +262,10 @@ async fn partial_response(
     if extent.begins >= end {
         // A running command may simply not have written these bytes yet.
         let is_missing =
-            chosen.record.is_some() && (extent.begins > first || extent.end == 0 || !reading.is_confirmed(extent));
+            chosen.record.is_some() && (extent.begins > first || extent.end == 0 || !reader.is_confirmed(extent));
         let mut error = empty_range_error(chosen, extent, total);
-        if is_missing && !reading.unasked.is_empty() {
-            error = error.with("unasked", member_list(&reading.unasked));
+        if is_missing && !reader.unasked.is_empty() {
+            error = error.with("unasked", member_list(&reader.unasked));
         }
 
         let mut response =
@@ -275,7 +275,7 @@ async fn partial_response(
     }
 
     let total = total.map_or("*".to_owned(), |total| total.to_string());
-    let cursor = OutputCursor::bounded(&call.http, reading, extent.begins, end);
+    let cursor = OutputCursor::bounded(&call.http, reader, extent.begins, end);
     let body = BodyReader::new(call, cursor, OnGap::Abort).into_body();
     let mut response = (StatusCode::PARTIAL_CONTENT, body).into_response();
     let headers = response.headers_mut();
@@ -291,7 +291,7 @@ fn empty_range_error(chosen: &SelectedAttempt, extent: Extent, total: Option<u64
         .with("field", "range")
         .with("op", chosen.op)
         .with("attempt", chosen.number)
-        .with("lease", chosen.run.lease.0)
+        .with("lease", chosen.attempt_id.lease.0)
         .with("total", total)
         .with("next", next)
 }

@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// The results of more calls are read on a blocking thread.
+/// The maximum number of `record` calls whose steps are read inline. A larger request uses a blocking thread.
 const INLINE_CALLS_MAX: usize = 4;
 
 /// What the result of a `record` call depends on.
@@ -41,9 +41,9 @@ pub fn find_calls(items: &[LeaseItem]) -> Vec<RecordCall> {
     records.map(describe).collect()
 }
 
-/// Completes the results of the calls that were applied at `index`.
+/// Adds the changed steps to the results of the successful `record` calls, which were applied at `index`.
 pub async fn complete(
-    call: &ApiRequest,
+    request: &ApiRequest,
     index: u64,
     mut records: Vec<RecordCall>,
     mut results: Vec<LeaseResult>,
@@ -53,8 +53,8 @@ pub async fn complete(
         return Ok(results);
     }
 
-    let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
-    let history = HistoryReader::new(&call.http.node, &view);
+    let view = request.command_view(Consistency::Local, index, request.context.deadline).await?;
+    let history = HistoryReader::new(&request.http.node, &view);
     let is_small = records.len() <= INLINE_CALLS_MAX;
     let read = move || {
         add_steps(&view, history, &records, &mut results);
@@ -63,7 +63,7 @@ pub async fn complete(
     if is_small { read() } else { run_blocking(read).await }
 }
 
-/// All calls share the size of one page. A call for which nothing is left continues with `/replay`.
+/// All calls share the byte limit of one page. A worker reads the steps that do not fit from `/replay`.
 fn add_steps(view: &StateView, history: HistoryReader, records: &[RecordCall], results: &mut [LeaseResult]) {
     let ids: Vec<JobId> = records.iter().map(|record| record.job).collect();
     let jobs = read::read_jobs(view, &ids, &[]);

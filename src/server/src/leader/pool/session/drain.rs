@@ -17,20 +17,23 @@ const SERVICE_STOP_MARGIN: Duration = Duration::from_secs(45);
 
 impl<Q: QueueHandle> PoolSession<'_, Q> {
     pub(super) fn interrupt_if_overdue(&mut self) {
-        let PoolMode::Draining { until, grace: kind } = *self.mode.borrow() else {
+        let PoolMode::Draining { until, grace: drain_grace } = *self.mode.borrow() else {
             // The supervisor can stop a command before this session learns that its term is over.
-            return self.holder.set_interruption_cause("the pool's node lost the leadership");
+            self.holder.set_interruption_cause("the pool's node lost the leadership");
+            return;
         };
         self.holder.set_interruption_cause("a node was stopped or the leadership was transferred");
-        if until > Instant::now() || std::mem::replace(&mut self.has_interrupted, true) {
+
+        if until > Instant::now() || self.has_interrupted {
             return;
         }
+        self.has_interrupted = true;
 
         let running: Vec<_> = self.holder.table().running().collect();
         let mut longest_grace = Duration::ZERO;
         for (_, lease) in &running {
             let job_grace = self.holder.grace(*lease).unwrap_or(SHORT_GRACE);
-            let grace = if kind == DrainGrace::Full { job_grace } else { job_grace.min(SHORT_GRACE) };
+            let grace = if drain_grace == DrainGrace::Full { job_grace } else { job_grace.min(SHORT_GRACE) };
             self.holder.interrupt(*lease, grace);
             longest_grace = longest_grace.max(grace);
         }
@@ -49,7 +52,10 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
     pub(super) fn publish_progress(&self) {
         let is_draining = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
         let is_finished = is_draining && self.holder.table().is_idle() && self.in_flight.is_none();
-        self.drain_progress
-            .send_if_modified(|progress| std::mem::replace(&mut progress.is_finished, is_finished) != is_finished);
+        self.drain_progress.send_if_modified(|progress| {
+            let has_changed = progress.is_finished != is_finished;
+            progress.is_finished = is_finished;
+            has_changed
+        });
     }
 }

@@ -108,12 +108,16 @@ pub fn collect(state: &State, job: &Job) -> Vec<Obstacle> {
         obstacles.push(Obstacle::ReservedForOthers(job.shape.resources.keys().map(ToString::to_string).collect()));
     }
     obstacles.extend(state.avoided_gpu_worker(job).map(|worker| Obstacle::AvoidsGpus(worker.to_owned())));
-    obstacles.extend(exec_disabled::applies_to(state, job).then_some(Obstacle::ExecDisabled));
+    if exec_disabled::applies_to(state, job) {
+        obstacles.push(Obstacle::ExecDisabled);
+    }
 
     let position = state.queue_position(job);
     if position.count > 0 || position.is_cut {
         obstacles.push(Obstacle::Position(position));
-        obstacles.extend(state.is_fair(&job.shape.queue).then(|| Obstacle::TenantTurn(job.shape.tenant.clone())));
+        if state.is_fair(&job.shape.queue) {
+            obstacles.push(Obstacle::TenantTurn(job.shape.tenant.clone()));
+        }
     }
 
     obstacles.extend(busy_slots(state, job).map(Obstacle::SlotsBusy));
