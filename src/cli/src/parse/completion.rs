@@ -128,8 +128,8 @@ mod tests {
     fn id_and_name_completion_queries_the_cluster() {
         let command = with_completers(Cli::command());
         let asks = |path: &[&str], id: &str| {
-            let command = path.iter().fold(&command, |command, name| command.find_subcommand(name).expect("a command"));
-            let argument = command.get_arguments().find(|argument| argument.get_id() == id).expect("an argument");
+            let command = path.iter().fold(&command, |command, name| command.find_subcommand(name).unwrap());
+            let argument = command.get_arguments().find(|argument| argument.get_id() == id).unwrap();
             argument.get::<ArgValueCandidates>().is_some()
         };
         assert!(asks(&["show"], "ids"));

@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn file_can_be_reread_but_stream_cannot() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("jobs");
         fs::write(&path, "one\ntwo\n").unwrap();
         let file = InputFile::open(&path).expect("the file exists");
@@ -186,7 +186,7 @@ mod tests {
         assert_eq!(&*read(&file), "one\ntwo\n");
         assert_eq!(&*read(&file), "one\ntwo\n", "a file can be read again");
 
-        let (read_end, mut write_end) = std::io::pipe().expect("a pipe");
+        let (read_end, mut write_end) = std::io::pipe().unwrap();
         write_end.write_all(b"one\n").expect("it has room");
         drop(write_end);
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&read_end));
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn text_is_decoded_in_its_saved_encoding() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("args");
         for (bytes, text) in [
             (&b"{}"[..], Ok("{}")),

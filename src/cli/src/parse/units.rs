@@ -382,11 +382,9 @@ mod tests {
         assert!(parse_wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));
         assert!(parse_wall_time("soon").is_err());
         assert!(parse_since("soon").is_err());
-        assert!(
-            parse_since("yesterday")
-                .is_ok_and(|at| parse_until("yesterday") == Ok(parse_since("today").expect("a day"))
-                    && at < parse_until("now").unwrap())
-        );
+        assert!(parse_since("yesterday").is_ok_and(
+            |at| parse_until("yesterday") == Ok(parse_since("today").unwrap()) && at < parse_until("now").unwrap()
+        ));
 
         assert_eq!(format_duration(Duration::from_millis(850)), "850ms");
         assert_eq!(format_duration(Duration::from_secs(245)), "4m05s");

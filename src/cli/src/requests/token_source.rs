@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn file_is_exposed_if_world_readable_and_traversable() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("token");
         fs::write(&file, "raftq_").unwrap();
         for (of_directory, of_file, expected) in

@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn local_script_resolves_to_runnable_command() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str, mode: u32| {
             let path = directory.path().join(name);
             fs::write(&path, text).unwrap();

@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn find_script_ignores_data_files() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("job.sh"), "true\r\n").unwrap();
         let find = |line: &str| {
             let argv: Vec<String> = line.split(' ').map(str::to_owned).collect();

@@ -152,8 +152,7 @@ mod tests {
             (r#"printf '<%s>' '{v}' "$RAFTQ_PARAM_v""#, "<{v}><V>"),
         ] {
             let script = reference_columns(text, &["v".to_owned()]).expect(text);
-            let output =
-                Command::new("sh").args(["-c", &script]).env("RAFTQ_PARAM_v", VALUE).output().expect("a shell");
+            let output = Command::new("sh").args(["-c", &script]).env("RAFTQ_PARAM_v", VALUE).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), expected.replace('V', VALUE), "{script}");
         }
     }

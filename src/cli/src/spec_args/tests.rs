@@ -80,7 +80,7 @@ fn labels_and_times_convert_to_api_units() {
 
 #[test]
 fn unique_key_matches_only_identical_command() {
-    let key = |line: &str| parse(line).expect(line).unique.expect("a key");
+    let key = |line: &str| parse(line).expect(line).unique.unwrap();
     assert_eq!(key("--unique-command --cwd /a -- ls"), key("--unique-command --cwd /a -p 3 -- ls"));
     assert_ne!(key("--unique-command --cwd /a -- ls"), key("--unique-command --cwd /b -- ls"));
     // The same key as in the first release, because jobs with such keys may still exist.

@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn drop_ins_override_file_but_not_variables() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("node.toml");
         let main =
             "id = 1\ndata_dir = \"d\"\napi = \"a:1\"\npeer = \"a:2\"\nshell = \"/bin/sh\"\n[raft]\nprofile = \"wan\"\n";

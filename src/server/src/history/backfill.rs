@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn gap_is_backfilled_from_other_members() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let own = History::open(data.path(), 0);
         let other = History::open(data.path(), 0);
         let add = |history: &History, steps: &[u64], submitted: u64| {

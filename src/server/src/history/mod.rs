@@ -400,7 +400,7 @@ mod tests {
 
     #[test]
     fn each_range_keeps_a_bounded_number_of_points() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let history = History::open(data.path(), 0);
         let start = 300_000 * 1_000_000;
         let steps = 70_000;
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn merge_shrinking_backlog_keeps_peak() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let history = History::open(data.path(), 0);
         for (step, waiting) in [(1, 5), (2, 2341), (3, 220)] {
             history.add(HistoryPoint { at: step * STEP_MS, waiting, ..HistoryPoint::default() });
@@ -445,7 +445,7 @@ mod tests {
 
     #[tokio::test]
     async fn charts_and_runs_persist_across_restart() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let history = History::open(data.path(), 0);
         history.begin(1_000);
         history.add(HistoryPoint { at: 10_000, submitted: 3, ..HistoryPoint::default() });
@@ -477,7 +477,7 @@ mod tests {
 
     #[test]
     fn queue_rate_requires_one_minute_of_data() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let history = History::open(data.path(), 0);
         assert_eq!(history.finished_per_hour("etl", 5, 1), None);
         history.record_finished(0, [("etl".into(), 100)].into());

@@ -49,7 +49,7 @@ mod tests {
 
     #[test]
     fn file_yields_token_or_error_with_path() {
-        let directory = tempfile::TempDir::new().expect("a directory");
+        let directory = tempfile::TempDir::new().unwrap();
         let path = directory.path().join("token");
         let secret = Secret::draw();
 

@@ -66,7 +66,7 @@ mod tests {
 
     #[test]
     fn second_lock_is_rejected_until_release() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("data");
 
         let first = DataDirLock::acquire(&path).unwrap();
@@ -83,7 +83,7 @@ mod tests {
     /// On NFS another host sees only the lock on the file, not the one on the directory.
     #[test]
     fn lock_is_rejected_while_only_file_is_locked() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
         let file = File::create(directory.path().join(FILE)).unwrap();
         let _theirs = Flock::lock(file, FlockArg::LockExclusive).unwrap();
         let error = DataDirLock::acquire(directory.path()).err().expect("in use");
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn lock_on_regular_file_fails_with_hint() {
-        let file = tempfile::NamedTempFile::new().expect("a file");
+        let file = tempfile::NamedTempFile::new().unwrap();
         let error = DataDirLock::acquire(file.path()).err().expect("no directory");
         assert_eq!(error.exit_code(), 2);
         assert!(error.to_string().contains("set data_dir to a directory"), "{error}");

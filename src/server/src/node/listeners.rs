@@ -103,8 +103,7 @@ mod tests {
     fn open_with_port_in_use_reports_port_and_hint() {
         let taken = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = taken.local_addr().unwrap().to_string();
-        let listen =
-            Addresses { api: "127.0.0.1:0".parse().expect("an address"), peer: address.parse().expect("an address") };
+        let listen = Addresses { api: "127.0.0.1:0".parse().unwrap(), peer: address.parse().unwrap() };
         let error = Listeners::open(&listen).err().unwrap();
         assert_eq!(
             error.to_string(),
@@ -119,7 +118,7 @@ mod tests {
     /// 192.0.2.1 is reserved for documentation, so no machine has this address.
     #[test]
     fn unavailable_address_exits_with_retryable_code() {
-        let address = |text: &str| text.parse().expect("an address");
+        let address = |text: &str| text.parse().unwrap();
         let listen = Addresses { api: address("192.0.2.1:7401"), peer: address("127.0.0.1:0") };
         let error = Listeners::open(&listen).err().unwrap();
         assert!(error.to_string().contains("does not belong to this machine"), "{error}");
@@ -130,14 +129,12 @@ mod tests {
     fn localhost_binds_both_addresses() {
         let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().unwrap().port();
 
-        let found = resolve_addresses(&format!("localhost:{free}").parse().expect("an address")).unwrap();
+        let found = resolve_addresses(&format!("localhost:{free}").parse().unwrap()).unwrap();
         assert!(found.contains(&(Ipv4Addr::LOCALHOST, free).into()), "{found:?}");
         assert!(found.contains(&(Ipv6Addr::LOCALHOST, free).into()), "{found:?}");
 
-        let listen = Addresses {
-            api: format!("localhost:{free}").parse().expect("an address"),
-            peer: "127.0.0.1:0".parse().expect("an address"),
-        };
+        let listen =
+            Addresses { api: format!("localhost:{free}").parse().unwrap(), peer: "127.0.0.1:0".parse().unwrap() };
         let listeners = Listeners::open(&listen).unwrap();
         std::net::TcpStream::connect(("127.0.0.1", free)).unwrap();
         assert_ne!(listeners.api.len(), 0);

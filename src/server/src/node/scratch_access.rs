@@ -44,7 +44,7 @@ mod tests {
 
     #[test]
     fn only_scratch_directory_is_accessible() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let path = |name: &str| data.path().join(name);
         fs::create_dir(path("scratch")).unwrap();
         fs::write(path("key"), "secret").unwrap();

@@ -40,28 +40,28 @@ impl TestQueue {
 
     pub fn submit_all(&mut self, specs: &[Value]) -> Vec<JobId> {
         let batch = json!({ "jobs": specs }).to_string();
-        let submission = decode_submission(batch.as_bytes(), "test").expect("valid");
+        let submission = decode_submission(batch.as_bytes(), "test").unwrap();
         let CommandResponse::Submitted(jobs) = self.apply(submission.into_command()) else {
             panic!("no answer to a batch")
         };
-        jobs.into_iter().map(|job| job.expect("accepted").id).collect()
+        jobs.into_iter().map(|job| job.unwrap().id).collect()
     }
 
     /// Applies a claim and returns the granted leases.
     pub fn claim(&mut self, request: &Value) -> Vec<ClaimGrant> {
-        let request: ClaimRequest = decode(request.to_string().as_bytes()).expect("valid");
-        let CommandResponse::Claimed(grants) = self.apply(Command::Claim(request.into_queue().expect("valid"))) else {
+        let request: ClaimRequest = decode(request.to_string().as_bytes()).unwrap();
+        let CommandResponse::Claimed(grants) = self.apply(Command::Claim(request.into_queue().unwrap())) else {
             panic!("no answer to a claim")
         };
-        grants.into_iter().map(|grant| grant.expect("granted")).collect()
+        grants.into_iter().map(|grant| grant.unwrap()).collect()
     }
 
     /// Finishes the lease with this report.
     pub fn finish(&mut self, claimed: &ClaimGrant, report: &Value) {
         let mut item = json!({ "job": claimed.job, "lease": claimed.lease, "do": "finish" });
-        item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
-        let calls = decode_leases(json!({ "items": [item] }).to_string().as_bytes()).expect("valid");
-        let (items, refused) = calls.apart().expect("valid");
+        item.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
+        let calls = decode_leases(json!({ "items": [item] }).to_string().as_bytes()).unwrap();
+        let (items, refused) = calls.apart().unwrap();
         assert!(refused.is_empty(), "{refused:?}");
         let CommandResponse::Leases { results, .. } = self.apply(Command::Leases { items, claim: None }) else {
             panic!("no answer to a report")
@@ -70,9 +70,9 @@ impl TestQueue {
     }
 
     pub fn register(&mut self, worker: &str, entry: &Value) {
-        let entry: WorkerRequest = decode(entry.to_string().as_bytes()).expect("valid");
+        let entry: WorkerRequest = decode(entry.to_string().as_bytes()).unwrap();
         let level = self.state().level();
-        self.apply(Command::Worker(entry.into_queue(worker.into(), level).expect("valid")));
+        self.apply(Command::Worker(entry.into_queue(worker.into(), level).unwrap()));
     }
 
     /// Moves the clocks of the next command forward.
@@ -81,7 +81,7 @@ impl TestQueue {
     }
 
     pub fn set_policy(&mut self, policy: &Value) {
-        let policy: PolicyRequest = decode(policy.to_string().as_bytes()).expect("valid");
+        let policy: PolicyRequest = decode(policy.to_string().as_bytes()).unwrap();
         self.apply(policy.into());
     }
 

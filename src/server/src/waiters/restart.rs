@@ -90,7 +90,7 @@ mod tests {
 
     #[tokio::test]
     async fn resume_after_a_restart_skips_only_entries_without_events() {
-        let directory = tempfile::tempdir().expect("a directory");
+        let directory = tempfile::tempdir().unwrap();
 
         for (loaded, expected) in [(9, 7), (8, 7), (6, 6), (10, 10)] {
             let (sender, batches) = broadcast::channel(8);

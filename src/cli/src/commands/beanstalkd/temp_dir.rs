@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn concurrent_processes_preserve_each_others_directories() {
-        let parent = tempfile::tempdir().expect("a directory");
+        let parent = tempfile::tempdir().unwrap();
         let start = || {
             for _ in 0..200 {
                 remove_stale_dirs(parent.path());

@@ -196,12 +196,11 @@ mod tests {
     use super::*;
 
     fn at(text: &str) -> BackupTime {
-        text.parse().expect("a time")
+        text.parse().unwrap()
     }
 
     fn directory(path: &Path, hourly: usize, daily: usize, now: &str) -> BackupDir {
-        BackupDir::open(path, RetentionPolicy { hourly, daily }, format!("{now}Z").parse().expect("a time"))
-            .expect("a directory")
+        BackupDir::open(path, RetentionPolicy { hourly, daily }, format!("{now}Z").parse().unwrap()).unwrap()
     }
 
     fn names(directory: &BackupDir) -> Vec<String> {
@@ -234,7 +233,7 @@ mod tests {
 
     #[test]
     fn prune_deletes_only_exact_backup_file_names() {
-        let root = tempfile::tempdir().expect("a directory");
+        let root = tempfile::tempdir().unwrap();
         let old = "raftq-2026-12-01T000000Z.raftq";
         let others = [
             "2026-12-01T000000.raftq",
@@ -265,7 +264,7 @@ mod tests {
 
     #[test]
     fn backups_in_same_second_get_unique_names() {
-        let place = tempfile::tempdir().expect("a directory");
+        let place = tempfile::tempdir().unwrap();
         let mut directory = directory(place.path(), 1, 0, "2026-12-23T23:59:59");
         let first = directory.begin().unwrap();
         let second = directory.begin().unwrap();
@@ -284,7 +283,7 @@ mod tests {
 
     #[test]
     fn oversized_backup_deletes_nothing() {
-        let place = tempfile::tempdir().expect("a directory");
+        let place = tempfile::tempdir().unwrap();
         for name in ["raftq-2026-12-01T000000Z.raftq", "raftq-2026-12-01T010000Z.raftq"] {
             fs::write(place.path().join(name), "old").unwrap();
         }

@@ -96,7 +96,7 @@ mod tests {
         let order = |key: &str| -> Vec<u64> {
             let values = [json!(null), json!("10"), json!("auto"), json!("1e-3"), json!(9)];
             let jobs = (1..).zip(values).map(|(id, lr): (u64, _)| sample(json!({ "id": id, "params": { "lr": lr } })));
-            key.parse::<SortKey>().expect("a key").sort(jobs.collect()).iter().map(JobJson::id).collect()
+            key.parse::<SortKey>().unwrap().sort(jobs.collect()).iter().map(JobJson::id).collect()
         };
         assert_eq!(order("params.lr"), [4, 5, 2, 3, 1]);
         assert_eq!(order("-params.lr"), [2, 5, 4, 3, 1]);

@@ -274,7 +274,7 @@ mod tests {
 
     #[test]
     fn edit_with_released_flags_keeps_their_meaning() {
-        let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -- 17 20-21").expect("a change");
+        let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -- 17 20-21").unwrap();
         assert_eq!(Value::from(patch), json!({ "tenant": "acme" }));
         assert_eq!(target.selection.property_count(), 4);
         assert_eq!(target.selection.ids(), vec![17, 20, 21]);

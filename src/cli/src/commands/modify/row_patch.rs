@@ -197,7 +197,7 @@ mod tests {
     use super::*;
 
     fn fill(fields: &Value, jobs: &Value) -> Result<Option<Vec<Value>>, String> {
-        let fields = fields.as_object().expect("a patch").clone();
+        let fields = fields.as_object().unwrap().clone();
         let patch = RowPatch { fields, requests: Vec::new(), assigned: vec!["retries".to_owned()] };
         let patches = patch.fill(&serde_json::from_str::<Vec<JobRecord>>(&jobs.to_string()).unwrap())?;
         Ok(patches.map(|patches| patches.into_values().map(|patch| patch.0.into()).collect()))

@@ -61,8 +61,7 @@ mod tests {
     fn unchanged_jobs_are_reported_together() {
         let mut ignored = IgnoredSettings::default();
         for (id, differs) in [(17, &["retries"][..]), (18, &["retries"]), (19, &[]), (20, &["cwd", "env"])] {
-            ignored
-                .add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
+            ignored.add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).unwrap());
         }
         let expected = [
             "job 20 already exists and keeps its own cwd, env",

@@ -53,7 +53,7 @@ mod tests {
             unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: did you mean `default`?")
         );
-        let other = unserved_warning("warehouse", &unserved, &pool).expect("a remark");
+        let other = unserved_warning("warehouse", &unserved, &pool).unwrap();
         assert!(other.ends_with("`raftq worker --queue warehouse`"), "{other}");
         assert_eq!(unserved_warning("mail", &JobRecord::default(), &pool), None);
     }

@@ -382,7 +382,7 @@ mod tests {
                 "id": id, "name": "n", "user": "u", "roles": [role], "queues": [queue], "speaks_for_others": false,
                 "created_at": 0, "created_by": "root", "expires_at": null, "revoked_at": null, "last_used_at": null,
             });
-            serde_json::from_value(token).expect("a token")
+            serde_json::from_value(token).unwrap()
         };
         let tokens = [("a", "admin", "q"), ("b", "operate", "q"), ("c", "operate", "*"), ("d", "submit", "q")];
         let notes = restricted_tokens_note(&tokens.map(|(id, role, queue)| token(id, role, queue)));

@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn finish_line_reports_command_outcome() {
-        let describe = |item: Value| outcome(&serde_json::from_value::<LeaseItem>(item).expect("an item"));
+        let describe = |item: Value| outcome(&serde_json::from_value::<LeaseItem>(item).unwrap());
         assert_eq!(describe(json!({"job": 1, "lease": 1, "do": "finish", "outcome": "success"})), "succeeded");
         let failed = json!({"job": 1, "lease": 1, "do": "finish", "outcome": "failure", "exit_code": 3});
         assert_eq!(describe(failed), "failed with exit code 3");

@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn read_returns_what_was_written_unless_it_is_damaged() {
-        let data = tempfile::tempdir().expect("a directory");
+        let data = tempfile::tempdir().unwrap();
         let mut file = ActivityFile { cluster: Some(u128::MAX), index: 7, ..ActivityFile::default() };
         for at in [60_000, 120_000] {
             file.intervals.advance(at, at);

@@ -377,7 +377,7 @@ mod tests {
             ("10.0.0.1:1", true),
             ("[::ffff:10.0.0.1]:1", true),
         ] {
-            let address: SocketAddr = address.parse().expect("an address");
+            let address: SocketAddr = address.parse().unwrap();
             assert_eq!(ClientConnection::remote(address, Some(&limiter)).is_anonymous(), is_anonymous, "{address}");
             assert!(!ClientConnection::remote(address, None).is_anonymous());
         }

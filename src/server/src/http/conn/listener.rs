@@ -278,7 +278,7 @@ mod tests {
     /// Detects the protocol when the first bytes arrive in two chunks and the first chunk is ambiguous.
     async fn detect_in_chunks(first: &[u8], second: &[u8]) -> DetectedProtocol {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().expect("an address")).await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
         let mut protocol = std::pin::pin!(DetectedProtocol::detect(&stream));
         client.write_all(first).await.unwrap();
@@ -300,7 +300,7 @@ mod tests {
     #[tokio::test]
     async fn empty_connection_is_not_counted_as_plaintext_client() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        drop(TcpStream::connect(listener.local_addr().expect("an address")).await.unwrap());
+        drop(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
         let (stream, _) = listener.accept().await.unwrap();
         assert_eq!(DetectedProtocol::detect(&stream).await.expect("ended in order"), DetectedProtocol::Closed);
     }

@@ -92,8 +92,7 @@ mod tests {
     fn every_ui_file_is_served() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
         let entries = fs::read_dir(folder).expect("the folder");
-        let mut names: Vec<_> =
-            entries.map(|entry| entry.expect("an entry").file_name().into_string().unwrap()).collect();
+        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
         // Type declarations are only for the type checker.
         names.retain(|name| !name.ends_with(".d.ts"));
         names.sort();
@@ -133,7 +132,7 @@ mod tests {
     #[test]
     fn matching_etag_returns_not_modified() {
         let status = |tags: &str| {
-            let request_headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().expect("a value"))]);
+            let request_headers = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().unwrap())]);
             INDEX.respond(&request_headers).status()
         };
         assert_eq!(status(&format!("\"0\", {}", etag(INDEX.text.as_bytes()))), StatusCode::NOT_MODIFIED);

@@ -158,7 +158,7 @@ async fn each_route_requires_its_role() {
 
     for (method, route, required) in REQUIRED_ROLES {
         let path = route.replace("{id}", "4711").replace("{name}", "x").replace("{queue}", "x");
-        let method: Method = method.parse().expect("a method");
+        let method: Method = method.parse().unwrap();
         cluster.send(0, method.clone(), &path, &[], "").await.assert_error(401, "unauthorized");
 
         // Malformed JSON stops an admitted request, so nothing changes.
@@ -175,7 +175,7 @@ async fn each_route_requires_its_role() {
     }
 
     for (method, route) in ANY_TOKEN {
-        let method: Method = method.parse().expect("a method");
+        let method: Method = method.parse().unwrap();
         cluster.send(0, method.clone(), route, &[], "").await.assert_status(401);
         for (_, secret) in &tokens {
             cluster.request(secret, method.clone(), route, "").await.ok();
@@ -379,7 +379,7 @@ async fn cluster_details_are_limited_by_token() {
 }
 
 fn field_names(object: &Value) -> BTreeSet<String> {
-    object.as_object().expect("an object").keys().cloned().collect()
+    object.as_object().unwrap().keys().cloned().collect()
 }
 
 #[tokio::test]

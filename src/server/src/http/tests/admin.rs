@@ -301,7 +301,7 @@ async fn events_resume_on_other_node_without_gap_or_duplicate() {
     assert_contains(&first, &format!(r#"data: {{"job":{id},"was":"queued","status":"canceled""#));
 
     // A follower continues after the last position.
-    let position = first.lines().filter_map(|line| line.strip_prefix("id: ")).next_back().expect("a position");
+    let position = first.lines().filter_map(|line| line.strip_prefix("id: ")).next_back().unwrap();
     cluster.delete(leader, &format!("/v1/jobs/{id}")).await.ok();
     let rest =
         cluster.read_events(follower, &format!("/v1/events?from={position}"), |text| text.contains("removed")).await;

@@ -69,7 +69,7 @@ async fn measure_routes(size: u64, spec: fn(u64, u64) -> Value) -> BTreeMap<Stri
     let mut work = BTreeMap::new();
     view.counters().take();
     for route in routes {
-        let method: Method = route.method.as_str().parse().expect("a method");
+        let method: Method = route.method.as_str().parse().unwrap();
         for (number, (path, body)) in requests_for(&route, size).into_iter().enumerate() {
             let response = cluster.send(0, method.clone(), &path, &[], &body).await;
             let is_aborted = response.status.is_server_error() || response.status == StatusCode::PAYLOAD_TOO_LARGE;

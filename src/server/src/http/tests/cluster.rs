@@ -150,7 +150,7 @@ async fn cluster_changes_accept_no_idempotency_key() {
 
     let specification = cluster.get(0, "/v1/openapi.json").await.ok();
 
-    for (path, operations) in specification["paths"].as_object().expect("an object") {
+    for (path, operations) in specification["paths"].as_object().unwrap() {
         if path.starts_with("/v1/cluster") {
             assert!(!operations.to_string().contains("#/components/parameters/key"), "{path}");
         }

@@ -20,7 +20,7 @@ async fn join_with_any_role_is_forbidden() {
     let all_roles = cluster.token("everything", &Role::ALL.map(Role::name), &[]).await;
 
     for (method, path, body) in ROUTES {
-        let method: Method = method.parse().expect("a method");
+        let method: Method = method.parse().unwrap();
         // This cluster has no CA to show.
         let expected = if method == Method::GET { 409 } else { 403 };
 
@@ -40,7 +40,7 @@ async fn request_with_token_to_node_without_state_must_be_retried() {
         let cluster = TestCluster::pristine_with(1, bootstrap).await;
 
         for (method, path, body) in routes {
-            let response = cluster.send(0, method.parse().expect("a method"), path, &headers, body).await;
+            let response = cluster.send(0, method.parse().unwrap(), path, &headers, body).await;
             response.assert_error(503, "no_leader");
         }
 

@@ -492,7 +492,7 @@ async fn claim_by_ids_returns_documented_results_in_order() {
 
     // These fields are present even if they are empty.
     let empty_fields = json!({ "name": null, "groups": [], "meta": null, "checkpoint": null, "results": [] });
-    for (field, value) in empty_fields.as_object().expect("an object") {
+    for (field, value) in empty_fields.as_object().unwrap() {
         assert_eq!(results[1]["job"].get(field), Some(value), "{field}");
     }
     cluster.end().await;

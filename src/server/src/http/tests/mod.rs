@@ -103,7 +103,7 @@ impl TestCluster {
     }
 
     async fn pristine_with(size: u64, bootstrap: BootstrapConfig) -> Self {
-        let directory = TempDir::new().expect("a directory");
+        let directory = TempDir::new().unwrap();
 
         // Every node needs the addresses of all founders, so the ports are bound first.
         let mut listeners = Vec::new();
@@ -322,13 +322,13 @@ impl LocalPool for NoPool {
 }
 
 async fn listener() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").await.expect("a port")
+    TcpListener::bind("127.0.0.1:0").await.unwrap()
 }
 
 /// The host is unique to this process, so no other test can take the port while its node is stopped.
 async fn peer_listener() -> TcpListener {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
-    TcpListener::bind((std::net::Ipv4Addr::new(127, high | 128, middle, low), 0)).await.expect("a port")
+    TcpListener::bind((std::net::Ipv4Addr::new(127, high | 128, middle, low), 0)).await.unwrap()
 }
 
 fn address(listener: &TcpListener) -> String {

@@ -22,7 +22,7 @@ async fn claim(cluster: &TestCluster, job: JobId) -> AttemptId {
 /// Finishes the attempt successfully, unless `report` has another outcome.
 async fn finish(cluster: &TestCluster, attempt: AttemptId, report: Value) {
     let mut item = json!({ "do": "finish", "outcome": "success", "exit_code": 0 });
-    item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
+    item.as_object_mut().unwrap().extend(report.as_object().unwrap().clone());
     send_lease_item(cluster, attempt, item).await;
 }
 

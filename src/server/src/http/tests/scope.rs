@@ -223,7 +223,7 @@ async fn observe_mode_records_exactly_the_enforced_denials() {
         .request_all(async |case, secret, response| {
             case.assert_admitted(&response);
             if !case.is_allowed() {
-                let path = format!("/v1/jobs/*{}", case.path.split('?').next().expect("a path"));
+                let path = format!("/v1/jobs/*{}", case.path.split('?').next().unwrap());
                 *expected.entry((secret.id().to_owned(), case.method.to_string(), path)).or_default() += 1;
             }
         })

@@ -182,7 +182,7 @@ impl LeaderHarness {
             program: "/bin/cat".into(),
             ..raftq_worker::SupervisorOptions::new(scratch)
         };
-        let runner = Runner::new(SupervisorHandle::start(supervisor).expect("a process"));
+        let runner = Runner::new(SupervisorHandle::start(supervisor).unwrap());
         let pool = PoolOptions {
             worker: crate::leader::pool::name(1),
             host: "here".into(),

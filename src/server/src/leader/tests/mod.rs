@@ -46,7 +46,7 @@ struct PoolFixture {
 
 impl PoolFixture {
     fn new(size: u32) -> Self {
-        let scratch = tempfile::tempdir().expect("a directory");
+        let scratch = tempfile::tempdir().unwrap();
         let queue = LeaderHarness::new();
         let duties = queue.start_tasks(scratch.path(), size);
         queue.set_leader(true);

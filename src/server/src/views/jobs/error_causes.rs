@@ -198,7 +198,7 @@ mod tests {
 
         for ((bug, line), masked_line) in lines.iter().zip(&masked) {
             let cause = causes.of(masked_line);
-            let pattern = Regex::new(&line_pattern(cause)).expect("a pattern");
+            let pattern = Regex::new(&line_pattern(cause)).unwrap();
             for ((other_bug, other), masked_other) in lines.iter().zip(&masked) {
                 assert_eq!(causes.of(masked_other) == cause, bug == other_bug, "{line} and {other}");
                 assert_eq!(pattern.is_match(other), bug == other_bug, "{line} and {other}");
@@ -219,7 +219,7 @@ mod tests {
         let causes = Causes::among(&masked);
 
         for (position, line) in masked.iter().enumerate() {
-            let pattern = Regex::new(&line_pattern(causes.of(line))).expect("a pattern");
+            let pattern = Regex::new(&line_pattern(causes.of(line))).unwrap();
             let selected = lines.iter().filter(|other| pattern.is_match(other)).count();
             let counted = masked.iter().filter(|other| causes.of(other) == causes.of(line)).count();
             let expected = if position < 10 { 10 } else { 1 };

@@ -369,8 +369,7 @@ mod tests {
     fn lines_differing_in_numbers_share_a_group() {
         let line = "17:02 job 4711 (\"x\\y\"): refused by 10.0.0.3";
         assert_eq!(normalize_line(line), "0:0 job 0 (\"x\\y\"): refused by 0.0.0.0");
-        let filter = Filter::parse(&group_filter("exit_nonzero", Some(3), None, Some(&normalize_line(line))))
-            .expect("an expression");
+        let filter = Filter::parse(&group_filter("exit_nonzero", Some(3), None, Some(&normalize_line(line)))).unwrap();
         let fits = |line: &str| {
             filter.fits(&serde_json::json!({ "fail_reason": "exit_nonzero", "exit_code": 3, "error_line": line }))
         };
@@ -384,10 +383,10 @@ mod tests {
         let job = |signal: &str, line: &str| serde_json::json!({ "fail_reason": "signal", "exit_code": null, "error_line": line, "ops": [{ "history": [{ "error": signal }] }] });
         let killed = "ended by signal 9";
         let crashed = "ended by signal 11";
-        let silent = Filter::parse(&group_filter(SIGNAL, None, Some(killed), None)).expect("an expression");
+        let silent = Filter::parse(&group_filter(SIGNAL, None, Some(killed), None)).unwrap();
         assert!(silent.fits(&job(killed, killed)));
         assert!(!silent.fits(&job(crashed, crashed)));
-        let loud = Filter::parse(&group_filter(SIGNAL, None, Some(killed), Some("part 0"))).expect("an expression");
+        let loud = Filter::parse(&group_filter(SIGNAL, None, Some(killed), Some("part 0"))).unwrap();
         assert!(loud.fits(&job(killed, "part 7")));
         assert!(!loud.fits(&job(crashed, "part 7")));
     }

@@ -152,7 +152,7 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
     assert_ne!(first[0], first[1]);
     assert_ne!(first[0], first[2]);
     assert!(!first.contains(&second[0]));
-    assert!(!raftq_api::is_first_part(first[0].as_str().expect("a key")), "a node would add the index");
+    assert!(!raftq_api::is_first_part(first[0].as_str().unwrap()), "a node would add the index");
 }
 
 #[test]
@@ -180,8 +180,8 @@ fn check_table_reports_probable_mistakes() {
 
 #[test]
 fn use_columns_with_the_same_variable_fails() {
-    let table = Table::parse(b"a b,a-b\n1,2\n", "-").expect("a table");
-    let failure = TableJobs::new(table, TestCli::parse_from(["submit", "--", "true"]).spec).err().expect("a conflict");
+    let table = Table::parse(b"a b,a-b\n1,2\n", "-").unwrap();
+    let failure = TableJobs::new(table, TestCli::parse_from(["submit", "--", "true"]).spec).err().unwrap();
     assert!(failure.to_string().contains("RAFTQ_PARAM_a_b"), "{failure}");
 }
 

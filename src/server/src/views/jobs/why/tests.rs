@@ -128,7 +128,7 @@ fn finished_job_reports_outcome_and_hint() {
         ("bury", &success, vec!["its last attempt succeeded: exit code 0", "it has ended"]),
     ] {
         let id = queue.submit(json!({ "kind": "x", "on_failure": on_failure }));
-        let claimed = claim(&mut queue).expect("a job");
+        let claimed = claim(&mut queue).unwrap();
         queue.finish(&claimed, report);
         let expected: Vec<String> = expected.iter().map(|text| text.replace("ID", &id.to_string())).collect();
         assert_eq!(explain_lines(&queue, id), expected);
@@ -151,7 +151,7 @@ fn finished_job_reports_outcome_and_hint() {
 fn retried_job_reports_previous_failure() {
     let mut queue = TestQueue::default();
     let id = queue.submit(json!({ "kind": "x", "retries": 1 }));
-    let claimed = claim(&mut queue).expect("a job");
+    let claimed = claim(&mut queue).unwrap();
     let report =
         json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "stderr": "no such table: t\n" });
     queue.finish(&claimed, &report);
@@ -260,7 +260,7 @@ fn why_in_pipeline_reports_failed_root_first() {
     let mut queue = TestQueue::default();
     let waiting = queue.submit(json!({ "kind": "x", "queue": "other" }));
     let failed = queue.submit(json!({ "kind": "x", "groups": ["extract"] }));
-    let claimed = claim(&mut queue).expect("a job");
+    let claimed = claim(&mut queue).unwrap();
     queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
 
     let load = queue.submit(json!({ "kind": "x", "depends": [["group:extract"]] }));
@@ -292,7 +292,7 @@ fn why_with_scoped_token_stops_at_hidden_dependency() {
 fn why_with_used_rate_reports_rate_limit() {
     let mut queue = TestQueue::default();
     let jobs = queue.submit_all(&vec![json!({ "kind": "x", "limits": ["smtp:1/h"] }); 2]);
-    claim(&mut queue).expect("a job");
+    claim(&mut queue).unwrap();
     let causes = causes(&queue, jobs[1]);
     let is_limited = |cause: &WaitCause| matches!(cause, WaitCause::RateLimited { limit, .. } if limit == "smtp");
     assert!(causes.iter().any(is_limited), "{causes:?}");
@@ -344,7 +344,7 @@ fn why_in_fair_queue_reports_tenant_turn() {
 fn why_after_too_many_failures_reports_max_fails() {
     let mut queue = TestQueue::default();
     let jobs = queue.submit_all(&vec![json!({ "kind": "x", "groups": ["sweep"], "max_fails": 1 }); 2]);
-    let claimed = claim(&mut queue).expect("a job");
+    let claimed = claim(&mut queue).unwrap();
     queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
     assert_eq!(causes(&queue, jobs[1]), [WaitCause::OnHold, WaitCause::MaxFails { max_fails: 1 }]);
 }
@@ -353,7 +353,7 @@ fn why_after_too_many_failures_reports_max_fails() {
 fn explanation_of_failure_is_plain_text_with_retry_hint() {
     let mut queue = TestQueue::default();
     let id = queue.submit(json!({ "kind": "x" }));
-    let claimed = claim(&mut queue).expect("a job");
+    let claimed = claim(&mut queue).unwrap();
     let report = json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "retryable": false,
                          "stderr": "\u{1b}[31mno such table\u{1b}[0m\n::raftq progress 1\n" });
     queue.finish(&claimed, &report);
