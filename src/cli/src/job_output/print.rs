@@ -228,6 +228,12 @@ enum StreamOutcome {
     Done,
 }
 
+impl StreamOutcome {
+    fn ended_at(attempt: Option<AttemptRef>, offset: u64) -> Self {
+        attempt.map_or(Self::Done, |attempt| Self::Attempt(attempt, offset))
+    }
+}
+
 /// Sets `absent` to the members that may have missing output. `first` is the start of the stream, if it was read ahead.
 async fn print_stream(
     context: &CliContext,
@@ -270,9 +276,7 @@ async fn print_stream(
             StreamChunk::Empty { attempt_ref, absent: members, .. } => {
                 *absent = members.or(absent.take());
                 sink.finish()?;
-                return Ok(attempt
-                    .or(attempt_ref)
-                    .map_or(StreamOutcome::Done, |attempt_ref| StreamOutcome::Attempt(attempt_ref, offset)));
+                return Ok(StreamOutcome::ended_at(attempt.or(attempt_ref), offset));
             }
             StreamChunk::Bytes { attempt_ref: None, .. } => return Ok(StreamOutcome::NoAttempt),
             StreamChunk::Bytes { begins, bytes, total, attempt_ref, absent: members } => {
@@ -284,9 +288,7 @@ async fn print_stream(
 
                 if total.is_some_and(|total| offset >= total) || sink.is_done() {
                     sink.finish()?;
-                    return Ok(
-                        attempt.map_or(StreamOutcome::Done, |attempt_ref| StreamOutcome::Attempt(attempt_ref, offset))
-                    );
+                    return Ok(StreamOutcome::ended_at(attempt, offset));
                 }
             }
         }

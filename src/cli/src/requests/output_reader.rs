@@ -74,8 +74,8 @@ pub enum ByteRange {
 
 #[derive(Debug)]
 pub enum StreamChunk {
-    /// Contiguous bytes starting at `begins`. `total` is the length of a complete stream. `attempt_ref` is `None` if the job has
-    /// not run. `absent` lists the members that may have missing parts of the stream.
+    /// Contiguous bytes starting at `begins`. `total` is the length of a complete stream. `attempt_ref` is `None` if
+    /// the job has not run. `absent` lists the members that may have missing parts of the stream.
     Bytes { begins: u64, bytes: Bytes, total: Option<u64>, attempt_ref: Option<AttemptRef>, absent: Option<String> },
     /// The range is currently empty. `next` is the offset of the first stored byte after the range.
     Empty { attempt_ref: Option<AttemptRef>, next: Option<u64>, absent: Option<String> },

@@ -19,8 +19,8 @@ pub fn check_title(line: u64, first: &[&str], second: &[&str]) -> Result<(), Syn
     if !is_one_cell || values(second) < 2 || second.iter().any(|text| number(text).is_some()) {
         return Ok(());
     }
-    let message = "this looks like a title, because the next row has more values; remove the rows above the column names, \
-                or quote a value that contains the delimiter";
+    let message = "this looks like a title, because the next row has more values; remove the rows above the column \
+        names, or quote a value that contains the delimiter";
     Err(SyntaxError { line, message: message.to_owned() })
 }
 
