@@ -126,3 +126,24 @@ def test_wait_outlasts_the_time_limit_of_its_requests(mock: Mock, monkeypatch: p
     mock.answers = [refusal("no_leader"), None, refusal("no_leader")]
     mock.otherwise = lambda _: (200, {"job": {"id": 7, "version": 1, "status": "success", "ops": [{"result": 42}]}})
     assert raftq.Job(client, 7).wait(60).result == 42
+
+
+@pytest.mark.parametrize("has_started", [False, True])
+def test_wait_after_interrupted_start_of_poller_returns(mock: Mock, monkeypatch: pytest.MonkeyPatch, has_started: bool) -> None:
+    fields = {"id": 7, "version": 1, "status": "success"}
+    mock.otherwise = lambda _: (200, {"job": fields, "jobs": [fields], "next": None})
+    client = raftq.Client(mock.address, timeout=60)
+    start = threading.Thread.start
+
+    def interrupt_once(thread: threading.Thread) -> None:
+        monkeypatch.undo()
+        if has_started:
+            start(thread)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(threading.Thread, "start", interrupt_once)
+    with pytest.raises(KeyboardInterrupt):
+        raftq.Job(client, 7).wait(60)
+
+    with client._waiter.watch([7]) as [future]:
+        assert future.result(10)["status"] == "success"

@@ -83,6 +83,8 @@ class _Poller:
         self.sent_at = now()
         #: Whether the request has completed, so that the connection is reusable.
         self.has_response = False
+        #: Held forever by the one thread that runs this poller.
+        self.ownership = threading.Lock()
 
 
 class SharedWaiter:
@@ -135,19 +137,32 @@ class SharedWaiter:
                         poller.session.close()
 
     def _add_poller(self) -> None:
-        with self._lock:
-            # A poller that is still starting is about to take the queued waits.
-            if not self._queue or len(self._pollers) >= POLLERS_MAX or any(not poller.seconds for poller in self._pollers):
-                return
-            poller = _Poller(self._idle.pop() if self._idle else self._new_session())
-            self._pollers.append(poller)
+        poller = None
+        try:
+            with self._lock:
+                # A poller that is still starting is about to take the queued waits.
+                is_starting = any(not other.seconds for other in self._pollers)
+                if not self._queue or len(self._pollers) >= POLLERS_MAX or is_starting:
+                    return
+                poller = _Poller(self._idle.pop() if self._idle else self._new_session())
+                self._pollers.append(poller)
+            self._start(poller)
+        except BaseException:
+            # An interrupt can come before or after the thread starts, and a poller without one would block all later waits.
+            if poller is not None and poller in self._pollers:
+                self._start(poller)
+            raise
 
+    def _start(self, poller: _Poller) -> None:
         try:
             threading.Thread(target=self._run, args=(poller,), name="raftq waits", daemon=True).start()
         except RuntimeError:  # The interpreter is shutting down, or has too many threads.
             self._run(poller)
 
     def _run(self, poller: _Poller) -> None:
+        if not poller.ownership.acquire(blocking=False):
+            return
+
         while waits := self._take(poller):
             self._add_poller()
             try:
