@@ -195,9 +195,9 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
 }
 
 /// Submits the one job that the flags describe.
-async fn run_single_job(context: &CliContext, spec_args: SpecArgs, options: SingleJobOptions) -> CliResult {
+async fn run_single_job(context: &CliContext, args: spec_args::SpecArgs, options: SingleJobOptions) -> CliResult {
     let SingleJobOptions { keys, conflict, new_batch, dry_run, waiting, references, queue } = options;
-    let mut spec = spec_args.into_spec()?;
+    let mut spec = args.into_spec()?;
     let mut groups = SubmittedGroups::default();
     groups.add(&spec);
     conflict.apply(&mut spec);
