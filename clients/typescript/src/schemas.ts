@@ -1257,6 +1257,7 @@ export type PlanResponse = {
   listed?: ExistingJob[];
   members: number;
   next?: number;
+  other_schedule?: string;
   reset: boolean;
   rows: RowPlan[];
 };

@@ -192,6 +192,40 @@ def test_backfill_of_failed_night_runs_its_callback_once(node, terminal, verdict
     verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
 
 
+@pytest.mark.parametrize("identity", ["--once", "--key=publish"])
+@pytest.mark.parametrize("night", ["running", "failed"])
+def test_script_by_hand_leaves_the_night_alone(node, terminal, identity, night):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    submit = ["submit", "--queue", terminal.name, "--group"]
+
+    def run_script(day, rows, in_job=None):
+        terminal.run(*submit, terminal.name, "--key=id", "--prune", "--table", "-", "--", "true", stdin=f"id\n{rows}", in_job=in_job)
+        callback = [identity, f"--depends=group:{terminal.name}:success", "--kind", "publish", "--args", str(day)]
+        return int(terminal.run(*submit, f"{terminal.name}.publish", *callback, in_job=in_job))
+
+    def published():
+        return [grant["job"]["id"] for grant in claim(terminal, "publish")]
+
+    backfill(node, terminal, 1, 1)
+    runs = claim(terminal, "run")
+    nightly = run_script(1, "a\nb", runs[0]["job"]["id"])
+    end(terminal, runs)
+    rows = claim(terminal, "exec")
+    if night == "failed":
+        end(terminal, rows, "failure")
+
+    # The user repeats the failed night, or runs the night before the one that is running.
+    by_hand = run_script(int(night == "failed"), "a\nc")
+    end(terminal, claim(terminal, "exec"))
+
+    assert by_hand != nightly
+    assert published() == [by_hand], terminal.take_transcript()
+    assert [run["state"] for run in schedule(node, terminal, "show")["runs"]] == [night]
+    if night == "running":
+        end(terminal, rows)
+        assert published() == [nightly]
+
+
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
     table = ["--group", terminal.name, "--queue", terminal.name, "--key", "id", "--prune", "--table", "-", "--", "true"]

@@ -84,6 +84,8 @@ pub struct TableBatch {
     pub listed: ResultMembers,
     /// Whether keyed jobs have submitted some of them.
     pub has_owners: bool,
+    /// The schedule of the run that the batch belongs to, if the table is submitted from outside that run.
+    pub other_schedule: Option<Arc<str>>,
 }
 
 impl TableBatch {
@@ -138,7 +140,13 @@ impl State {
         let listed = self.result_members(rows, group, batch.as_slice(), JobId(u64::MAX));
         let has_owners =
             batch.as_ref().is_some_and(|batch| self.changes.read(rows, keys::BatchOwners(batch.id)).is_some());
-        TableBatch { owner, lineage, batch, members, listed, has_owners }
+
+        // The jobs that a member submits join its batch, even if that member is too old to have a lineage.
+        let is_sent_by_member = |batch: BatchId| sender.is_some_and(|id| self.membership(rows, id, batch).is_some());
+        let other_batch = batch.as_ref().filter(|batch| lineage.run.is_none() && !is_sent_by_member(batch.id));
+        let other_run = other_batch.and_then(|batch| self.changes.read(rows, keys::DeclaredBatch(batch.id)).flatten());
+        let other_schedule = other_run.map(|run| run.schedule);
+        TableBatch { owner, lineage, batch, members, listed, has_owners, other_schedule }
     }
 }
 

@@ -108,6 +108,8 @@ impl<'a> Planner<'a> {
         response.has_owners = self.table.has_owners.then_some(true);
         // A keyed job might list only its own rows, whose indexes therefore cannot start over.
         response.in_run = (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true);
+        // The other facts still describe the run's batch, which `--once` and the CLI of 0.14.0 continue.
+        response.other_schedule.clone_from(&self.table.other_schedule);
 
         if let Some(after) = request.list_after {
             (response.listed, response.next) = self.list_members(&request, after);

@@ -62,8 +62,10 @@ pub struct KeyedPlan {
     prunes: bool,
     pub actions: Actions,
     pub rows: Vec<RowPlan>,
-    /// The groups that need a new batch, because the current one was reset or would count deleted jobs.
+    /// The groups that need a new batch, because the current one was reset, would count deleted jobs or is a run's.
     pub new_batches: BTreeSet<Arc<str>>,
+    /// The schedule of each run whose batch the submission leaves for a new one, by group.
+    bypassed_runs: BTreeMap<Arc<str>, Arc<str>>,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.
     pub highest_index_of_run: Option<i64>,
     /// Whether keyed jobs have submitted members, which would leave with them unless this submission names them too.
@@ -104,6 +106,7 @@ impl KeyedPlan {
             actions: Actions::default(),
             rows: Vec::new(),
             new_batches: BTreeSet::new(),
+            bypassed_runs: BTreeMap::new(),
             highest_index_of_run: None,
             has_owners: false,
             leftovers: BTreeMap::new(),
@@ -203,10 +206,22 @@ impl KeyedPlan {
         let may_prune_run = self.prunes && running_job().is_some();
         let is_complete =
             is_table && !may_prune_run && self.rows.iter().filter(|row| row.member).count() as u64 == first.members;
-        let groups = if is_table { &self.list.groups[..1] } else { &self.list.groups[..] }.to_vec();
 
-        for group in groups {
+        for (position, group) in self.list.groups.clone().into_iter().enumerate() {
+            // Only its first group has leftovers of a table.
+            if is_table && position > 0 {
+                let batch = compare(context, &group, &[], self.request()).await?;
+                if let Some(schedule) = batch.other_schedule {
+                    self.bypass_run(group, schedule);
+                }
+                continue;
+            }
+
             let batch = if is_complete { first.clone() } else { self.list_members(context, &group).await? };
+            if let Some(schedule) = batch.other_schedule {
+                self.bypass_run(group, schedule);
+                continue;
+            }
             if is_table && batch.in_run == Some(true) {
                 let indexes = batch.listed.iter().map(|job| job.index).chain(self.rows.iter().map(|row| row.index));
                 self.highest_index_of_run = Some(indexes.flatten().max().unwrap_or(0));
@@ -228,6 +243,19 @@ impl KeyedPlan {
             }
         }
         Ok(())
+    }
+
+    /// A run has its own keys, so its jobs would all look like leftovers, and its callbacks would receive these jobs.
+    fn bypass_run(&mut self, group: Arc<str>, schedule: Arc<str>) {
+        // A callback that precedes the submission's own members asks for the run's results.
+        let reads_run =
+            self.list.first_callbacks.get(&group).is_some_and(|first| {
+                self.list.versions[..*first].iter().all(|earlier| !earlier.groups.contains(&group))
+            });
+        if !reads_run {
+            self.new_batches.insert(group.clone());
+            self.bypassed_runs.insert(group, schedule);
+        }
     }
 
     /// Only its groups identify a file, so these jobs can also belong to another file, and must not be removed.

@@ -51,6 +51,12 @@ impl KeyedPlan {
             notes.extend(self.takeover().map(|takeover| takeover.warning));
         }
         notes.extend(self.leftover_notes(source));
+        for (group, schedule) in &self.bypassed_runs {
+            notes.push(format!(
+                "starting a new batch in group `{group}`, because the current one belongs to a run of schedule \
+                 `{schedule}`; to repair that run and release its callbacks, use `raftq schedule backfill`"
+            ));
+        }
         notes.iter().for_each(|note| context.output.note(note));
     }
 
