@@ -139,6 +139,16 @@ def test_prune_names_the_unfinished_jobs_of_a_removed_stage(terminal):
     assert f"in groups that the file does not name ({removed})" in terminal.last_notes
 
 
+def test_second_named_job_names_the_first_without_recommending_prune(terminal):
+    submit = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key"]
+    merge = terminal.run(*submit, "merge", "--", "true").strip()
+
+    terminal.run(*submit, "plot", "--", "true")
+
+    assert f"({merge})" in terminal.last_notes
+    assert "--prune" not in terminal.last_notes
+
+
 def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
     submit = ["submit", "--queue", terminal.name, "--group"]
     warnings = []

@@ -105,10 +105,14 @@ impl KeyedPlan {
             let mut ids: Vec<u64> = jobs.iter().map(|job| job.id.0).collect();
             ids.sort_unstable();
             let count = pluralize(ids.len() as u64, "job");
-            let remedy = self.other_directory(jobs).map_or_else(
-                || hint.clone(),
-                |other| format!("the group's callbacks also receive the jobs of {other}, so if that is another project, use another group"),
-            );
+            let remedy = match self.other_directory(jobs) {
+                Some(other) => format!(
+                    "the group's callbacks also receive the jobs of {other}, so if that is another project, use another group"
+                ),
+                // Named jobs often share a group, and with --prune, each would remove the others.
+                None if self.list.kind == KeyKind::Job => "jobs with other keys stay in the batch".to_owned(),
+                None => hint.clone(),
+            };
             notes.push(format!("group `{group}` has {count} that the {source} lacks ({}); {remedy}", list_ids(&ids)));
         }
 
