@@ -149,6 +149,15 @@ def test_second_named_job_names_the_first_without_recommending_prune(terminal):
     assert "--prune" not in terminal.last_notes
 
 
+def test_second_stage_in_the_group_of_the_first_warns(terminal):
+    table = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "s", "--table", "-"]
+    terminal.run(*table, "--", "./trim", stdin="s\na\n")
+
+    terminal.run(*table, f"--depends=group:{terminal.name}:success", "--", "./align", stdin="s\na\n")
+
+    assert "give it its own group" in terminal.last_notes
+
+
 def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
     submit = ["submit", "--queue", terminal.name, "--group"]
     warnings = []

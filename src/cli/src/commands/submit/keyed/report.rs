@@ -42,6 +42,7 @@ impl KeyedPlan {
             notes.push(format!("stopping {} ({})", pluralize(running.len() as u64, "running job"), list_ids(&running)));
         }
         notes.extend(self.owned_jobs_note());
+        notes.extend(self.replaced_stage_note());
         if self.list.appends_output && self.actions.positions(RowAction::Replace).next().is_some() {
             notes.push(APPENDED_OUTPUT.to_owned());
         }
@@ -69,6 +70,20 @@ impl KeyedPlan {
             format!(
                 "discarding {} that the replaced or removed jobs have submitted ({running} running)",
                 pluralize(owned, "job")
+            )
+        })
+    }
+
+    /// This is only a warning, because such a table can also be replacing an earlier version of itself.
+    fn replaced_stage_note(&self) -> Option<String> {
+        let group = self.list.groups.first()?;
+        let awaits_own_group = self.list.kind == KeyKind::Table && self.list.first_callbacks.contains_key(group);
+        let changes_rows = self.rows.iter().any(|row| row.reason == Some(ReplaceReason::Revision));
+
+        (awaits_own_group && (changes_rows || !self.removed().is_empty())).then(|| {
+            format!(
+                "the table depends on group `{group}`, but does not wait for the rows that it replaces or removes \
+                 there; if it is another stage, give it its own group"
             )
         })
     }
