@@ -188,11 +188,24 @@ fn explain_waiting_workflow_lists_unread_signals_and_open_waits() {
 }
 
 #[test]
-fn cancel_parent_warns_that_retry_undoes_no_compensation() {
+fn cancel_compensating_workflow_warns_that_retry_undoes_no_compensation() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let pack = json!([{"name": "pack", "type": "children", "jobs": [session.task(1)]}]);
     suspend_workflow(&session, &start_order(&session), &pack);
 
-    piped_with_note(&cluster, "cancel 1", "neither stops nor undoes a workflow's compensation");
+    piped_with_note(&cluster, "cancel 1", "`raftq retry` neither stops nor undoes it");
+}
+
+#[test]
+fn cancel_job_with_plain_dependent_mentions_no_compensation() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
+    session.submit(&json!({"queue": "q", "kind": "task", "depends": [[1, ["success"]]]}));
+
+    let notes = bash(&cluster, "raftq cancel 1").stderr;
+
+    assert!(notes.contains("also cancels"), "{notes}");
+    assert!(!notes.contains("compensation"), "{notes}");
 }

@@ -104,7 +104,8 @@ fn describe_pending_stop(id: u64, operation: &Operation, response: &OperationRes
 
     if is_compensating(operation, response.status()) {
         return Some(format!(
-            "job {id} runs its compensation before it finishes; to skip that, use `raftq cancel --force {id}`"
+            "job {id} runs its compensation before it finishes, and `raftq retry` neither stops nor undoes it; to skip \
+             the compensation, use `raftq cancel --force {id}`"
         ));
     }
 
@@ -323,10 +324,9 @@ pub fn note_dependents_at_risk(context: &CliContext, dependents: &[JobId]) {
 
 fn note_canceled_dependents(context: &CliContext, dependents: &[JobId]) {
     if let Some(jobs) = describe_dependents(dependents) {
-        context.output.note(&format!(
-            "this also cancels {jobs}; to run the jobs again, pass all the IDs to `raftq retry`, which neither stops nor \
-             undoes a workflow's compensation"
-        ));
+        context
+            .output
+            .note(&format!("this also cancels {jobs}; to run the jobs again, pass all the IDs to `raftq retry`"));
     }
 }
 
