@@ -379,7 +379,8 @@ rules! {
         /// A job's descendants leave a batch with it, and follow a keyed job into a new batch. Every job belongs to the
         /// keyed job and to the run from which it descends.
         descendants_follow_parents,
-        /// A run of a schedule counts every job that it submits, and replaces no job of another scheduled time.
+        /// A run of a schedule counts every job that it submits, and replaces no job of another scheduled time. A
+        /// submission from outside a run does not replace the callback of a run's earlier batch that has no failure.
         runs_own_jobs,
         /// A final run waits for the job's children, spares the waits that compensate, and knows which steps it
         /// has interrupted. The cluster also knows whether a workflow is undoing its steps.

@@ -198,9 +198,18 @@ def test_script_by_hand_leaves_the_night_alone(node, terminal, identity, night):
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
     submit = ["submit", "--queue", terminal.name, "--group"]
 
-    def run_script(day, rows, in_job=None):
-        terminal.run(*submit, terminal.name, "--key=id", "--prune", "--table", "-", "--", "true", stdin=f"id\n{rows}", in_job=in_job)
-        callback = [identity, f"--depends=group:{terminal.name}:success", "--kind", "publish", "--args", str(day)]
+    def run_script(rows, in_job=None):
+        terminal.run(
+            *submit, terminal.name, "--key=id", "--prune", "--table", "-", "--", "true", stdin=f"id\n{rows}", in_job=in_job
+        )
+        callback = [
+            identity,
+            f"--depends=group:{terminal.name}:success",
+            "--kind",
+            "publish",
+            "--args",
+            json.dumps(terminal.name),
+        ]
         return int(terminal.run(*submit, f"{terminal.name}.publish", *callback, in_job=in_job))
 
     def published():
@@ -208,14 +217,13 @@ def test_script_by_hand_leaves_the_night_alone(node, terminal, identity, night):
 
     backfill(node, terminal, 1, 1)
     runs = claim(terminal, "run")
-    nightly = run_script(1, "a\nb", runs[0]["job"]["id"])
+    nightly = run_script("a\nb", runs[0]["job"]["id"])
     end(terminal, runs)
     rows = claim(terminal, "exec")
     if night == "failed":
         end(terminal, rows, "failure")
 
-    # The user repeats the failed night, or runs the night before the one that is running.
-    by_hand = run_script(int(night == "failed"), "a\nc")
+    by_hand = run_script("a\nc")
     end(terminal, claim(terminal, "exec"))
 
     assert by_hand != nightly

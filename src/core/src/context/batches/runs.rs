@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     ids::JobId,
-    job::{Origin, Spec, dependency::group_dependencies},
+    job::{Job, Origin, Spec, dependency::group_dependencies},
     limits,
 };
 
@@ -22,6 +22,7 @@ use crate::{
         batches::{Batch, BatchId, BatchRole, Membership, NO_GROUP, ScheduleRun},
         keys,
     },
+    state::batches::Activity,
 };
 
 impl ApplyContext<'_> {
@@ -105,12 +106,13 @@ impl ApplyContext<'_> {
         self.leave_run();
     }
 
-    /// Returns whether a run submits this spec, and job `id` belongs only to the runs of other scheduled times.
+    /// Returns whether job `id` belongs only to the runs of other scheduled times than this spec's. For a spec from
+    /// outside a run, returns whether the job is a callback that a run still needs.
     pub fn is_of_other_run(&mut self, id: JobId, submitted: &Spec) -> bool {
         if !self.state.rules().runs_own_jobs {
             return false;
         }
-        let Some(run) = self.sending_run(submitted.origin) else { return false };
+        let Some(run) = self.sending_run(submitted.origin) else { return self.serves_earlier_run(id) };
 
         let memberships = self.places_of(id).into_iter();
         let runs: Vec<_> = memberships
@@ -178,6 +180,20 @@ impl ApplyContext<'_> {
         self.state.changes.put(keys::DeclaredBatch(id), run);
         self.schedule_expiry(id);
         id
+    }
+
+    /// Returns whether job `id` is about to process a run's batch that a new callback would not receive. After a
+    /// failure, the job would wait indefinitely, so a script that repeats the work must be able to replace it.
+    fn serves_earlier_run(&self, id: JobId) -> bool {
+        if self.live_job(id).is_none_or(Job::awaits_retry) || self.state.lineage(self.rows, id).run.is_none() {
+            return false;
+        }
+
+        self.state.bindings(self.rows, id).into_iter().any(|(_, batch)| {
+            self.read(keys::DeclaredBatch(batch)).flatten().is_some()
+                && self.batch(batch).is_replaced
+                && self.state.dependencies.batches.first_rank(batch, Activity::Failed).is_none()
+        })
     }
 
     fn is_of_schedule(&self, batch: BatchId, schedule: &Arc<str>) -> bool {
