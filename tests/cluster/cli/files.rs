@@ -30,6 +30,7 @@ const TABLE: &[Case] = &[
     case("mkfifo fifo; cat two.jsonl > fifo & raftq submit --file fifo", 0, 2, ""),
     case("raftq submit --file .", 2, 0, "is a directory"),
     case("raftq submit --file /dev/null", 0, 0, "there are no jobs in /dev/null"),
+    case(": > empty.jsonl; raftq submit --key as --prune --file empty.jsonl", 2, 0, "names no group"),
     // All supported spec formats.
     case("raftq submit --file spec.json", 0, 1, ""),
     case("raftq submit --file list.json", 0, 2, ""),

@@ -94,6 +94,13 @@ impl KeyedPlan {
         keys: &KeyArgs,
         new_batch: bool,
     ) -> Result<Self, CliError> {
+        if keys.prune && list.kind == KeyKind::Pipeline && list.versions.is_empty() {
+            return Err(CliError::usage(
+                "cannot prune: the file has no jobs, so it names no group; to stop its earlier jobs, use \
+                 `raftq cancel --kill -g GROUP`",
+            ));
+        }
+
         let rules = legacy::cluster_rules(context).await?;
         if !rules.keyed_rows {
             let message = legacy::upgrade_message("use --key", Release(14));
