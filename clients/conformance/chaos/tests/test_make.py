@@ -1,14 +1,17 @@
 """A script that names its work and runs again after each edit leaves the files that GNU Make builds from scratch."""
 
 import copy
+import fcntl
 import json
 import shlex
 import subprocess
 from contextlib import closing
+from itertools import takewhile
 
 import pytest
+from joined_cluster import JoinedCluster
 
-from chaos.harness.project import BAD, Names, Project, Row
+from chaos.harness.project import BAD, Fanout, Names, Project, Row
 from chaos.harness.terminal import Terminal
 from chaos.promises import Promise
 from runner.polling import until
@@ -20,6 +23,7 @@ ACTIVE = "queued,reserved,running,canceling"
 JOB_SCRIPT = r"""
 set -e
 echo "$1" >>runs
+flock --shared gate true
 case $2 in bad*) exit 1 ;; esac
 case $3 in
     0) inputs= ;;
@@ -45,13 +49,30 @@ def write_job_script(cluster, directory):
     (directory / "job.sh").write_text(function + JOB_SCRIPT)
 
 
-def run_script(terminal, project, choices):
-    for stage in project.stages:
+def run_script(terminal, stages, choices):
+    for stage in stages:
         command = stage.command()
         flags = ["--prune", "--per-request", choices.choice(["1", "1000"])]
         if "--file" not in command.arguments:
             flags += ["--on-failure", choices.choice(["bury", "error"])]
         terminal.run("submit", *flags, *command.arguments, stdin=command.stdin, exit_codes=command.exit_codes)
+
+
+def run_script_through_failover(lifetime, stages):
+    """Replaces the leader in the middle of the script, while a lock keeps the jobs from ending."""
+    user = lifetime.user
+    runs = user.directory / "runs"
+    runs.write_text("")
+
+    # The script can wait for the jobs of a fanout.
+    first_stages = list(takewhile(lambda stage: not isinstance(stage, Fanout), stages))
+    with (user.directory / "gate").open("w") as gate:
+        fcntl.flock(gate, fcntl.LOCK_EX)
+        run_script(user, first_stages, lifetime.choices)
+        until("a job to start", runs.read_text)
+        lifetime.fail_over()
+
+    run_script(user, stages[len(first_stages) :], lifetime.choices)
 
 
 def wait_for_none(terminal, statuses):
@@ -90,12 +111,19 @@ def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetiti
         history.append(copy.deepcopy(project))
         for position in choices.sample(range(len(project.stages)), 4):
             project.edit(names, position)
-        run_script(user, project, choices)
+
+        is_aging = round_number % ROUNDS == 1
+        fails_over = is_aging and isinstance(lifetime.cluster, JoinedCluster)
+        if fails_over:
+            project.stages[0].rows[names.fresh()] = Row()
+            run_script_through_failover(lifetime, project.stages)
+        else:
+            run_script(user, project.stages, choices)
 
         if choices.random() < 0.3:
             wait_for_none(user, ACTIVE)
             project = copy.deepcopy(choices.choice(history))
-            run_script(user, project, choices)
+            run_script(user, project.stages, choices)
         elif any(BAD in rule.label for rule in project.rules()) or choices.random() < 0.3:
             # The jobs on hold must also receive the new row.
             change_jobs(user, "hold", "blocked")
@@ -103,15 +131,15 @@ def test_script_after_edits_and_failures_equals_make(lifetime, verdict, repetiti
                 stage.repair()
             project.stages[0].version = names.fresh()
             project.stages[0].rows[names.fresh()] = Row()
-            run_script(user, project, choices)
+            run_script(user, project.stages, choices)
             change_jobs(user, "unhold", "buried")
 
         wait_for_none(user, f"{ACTIVE},blocked")
         compare_with_make(user, project, verdict, tmp_path / f"make{round_number}")
-        (lifetime.age if round_number % ROUNDS == 1 else lifetime.archive_some_jobs)()
+        (lifetime.age if is_aging and not fails_over else lifetime.archive_some_jobs)()
 
     (user.directory / "runs").write_text("")
-    run_script(user, project, choices)
+    run_script(user, project.stages, choices)
     wait_for_none(user, f"{ACTIVE},blocked")
     assert (user.directory / "runs").read_text() == "", user.take_transcript()
 
