@@ -314,6 +314,9 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	case stored.Status == stepAbandoned:
 		return nil, nil, context.Canceled
 	case !stored.hasFailed():
+		if s.isCompensation {
+			r.keepUndoneFailures()
+		}
 		return s, stored, nil
 	}
 	if s.isFailedByFinalRun && stored.Error != "" {

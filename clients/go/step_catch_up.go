@@ -13,7 +13,7 @@ const maxNamedSteps = 10
 // After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay is
 // behind, such steps are held, as they are before the failure for which the handler is compensating. A new step looks the same
 // whether it precedes the history or follows a removed wait, so it never starts in a canceled job. A compensation is held until
-// the children of other steps have ended.
+// the children and the code of other steps have ended.
 type catchUpState struct {
 	// unreached has the stored outcomes whose steps the handler has not called, and last is the newest of all outcomes.
 	unreached map[string]bool
@@ -194,6 +194,10 @@ func (c *stepCall) canBegin() bool {
 	}
 	if slices.ContainsFunc(c.steps, func(s *step) bool { return !s.isCompensation }) {
 		return !r.awaitsCause()
+	}
+
+	if r.awaitsRunningSteps() {
+		return false
 	}
 
 	// These children might still do the work that the compensation would undo.

@@ -74,6 +74,7 @@ type workflowRun struct {
 	failedSteps     []string
 	compensates     bool
 	cleanupTimer    *time.Timer
+	codeWait        compensationOrder
 	recordState
 	receiptState
 	catchUpState

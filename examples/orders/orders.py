@@ -20,7 +20,7 @@ def charge(payment: str, customer: str) -> None:
 
 
 def refund(payment: str) -> None:
-    """A real refund must do nothing if the order was never charged, or was already refunded."""
+    """A real refund must pay out at most once, and void an uncharged payment's ID so that a late charge fails."""
     print(f"refunded payment {payment}", flush=True)
 
 

@@ -1,5 +1,7 @@
 """Nothing final happens before a replay has caught up, and children end before their parent compensates."""
 
+from pathlib import Path
+
 import pytest
 
 from runner.driver import Driver
@@ -211,6 +213,45 @@ def test_compensation_for_failure_waits_for_children_of_other_branch(scenario: S
     scenario.cluster.request("POST", "/v1/leases", {"items": [finish]})
     assert scenario.finished_job(job_id)["status"] == "buried"
     assert step_statuses(scenario, job_id)["refund"] == "success"
+
+
+def compensation_beside(step: Json, scenario: Scenario) -> tuple[int, Path]:
+    """Submits two branches. The first runs `step`, and the second fails and refunds once the returned file exists."""
+    gate = scenario.release_file.with_suffix(".audit")
+    saga = {"try": [{**FAILING_AUDIT, "hold": str(gate)}], "undo": [REFUND]}
+    return enqueue(scenario, {"parallel": [[step], [saga]]}), gate
+
+
+@pytest.mark.parametrize("ending", [{}, {"fail": "permanent", "catch": True}], ids=["success", "failure"])
+def test_compensation_waits_for_running_step_of_other_branch(scenario: Scenario, ending: Json) -> None:
+    job_id, gate = compensation_beside(held_step(scenario, "charge", **ending), scenario)
+    worker = scenario.worker()
+    worker.wait_for_event("step", name="charge")
+
+    gate.touch()
+    worker.wait_for_event("caught", name="audit")
+    scenario.release()
+    assert scenario.finished_job(job_id)["status"] == "buried"
+
+    steps = scenario.cluster.request("GET", f"/v1/jobs/{job_id}/steps")["steps"]
+    assert [step["name"] for step in sorted(steps, key=lambda step: step["order"])] == ["audit", "charge", "refund"]
+
+    retry(scenario, job_id)
+    assert scenario.finished_job(job_id)["status"] == "buried"
+    assert step_names(worker, job_id).count("charge") == 1
+
+
+def test_compensation_beside_endless_step_starts_with_a_warning(scenario: Scenario) -> None:
+    job_id, gate = compensation_beside(held_step(scenario, "watch"), scenario)
+    worker = scenario.worker(pending_work_ms=100)
+    worker.wait_for_event("step", name="watch")
+
+    gate.touch()
+    worker.wait_for_event("step", name="refund")
+    scenario.release()
+    scenario.finished_job(job_id)
+
+    assert [line for line in log_lines(scenario, job_id) if "other steps are still running" in line]
 
 
 def test_parent_compensates_after_its_child_with_any_type_of_step(scenario: Scenario) -> None:

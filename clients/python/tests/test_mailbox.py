@@ -50,6 +50,35 @@ def test_continuation_is_followed_by_waits_streams_and_signals(flows: Flows) -> 
     assert values_of(recipient, after=recipient.stream_after) == [2, 0]
 
 
+def test_compensation_after_gather_follows_every_step_of_other_branch(flows: Flows) -> None:
+    effects: list[str] = []
+
+    async def trip() -> None:
+        task = current_task()
+        has_failed = asyncio.Event()
+
+        async def quote() -> None:
+            await has_failed.wait()
+
+        async def hotel() -> None:
+            await task.aio.step("quote", quote)
+            await task.aio.step("book", effects.append, "book")
+
+        def flight() -> None:
+            raise raftq.Fail("sold_out", "no seats", retryable=False)
+
+        try:
+            await asyncio.gather(hotel(), task.aio.step("flight", flight))
+        except raftq.StepFailed:
+            has_failed.set()
+            await task.aio.using(compensation=True).step("unbook", effects.append, "unbook")
+
+    flows.define(trip)
+    flows.start(trip).get(60)
+
+    assert effects == ["book", "unbook"]
+
+
 def test_continuation_keeps_choices_of_submitter_over_defaults_of_function(flows: Flows) -> None:
     def count(turn: int = 0) -> list[Any]:
         task = current_task()

@@ -4,15 +4,17 @@
  * After a deploy, the first step without an outcome can precede the steps that the handler must undo. While the replay
  * is behind, such steps are held, as they are before the failure for which the handler is compensating. A new step
  * looks the same whether it precedes the history or follows a removed wait, so it never starts in a canceled job. A
- * compensation is held until the children of other steps have ended.
+ * compensation is held until the children and the code of other steps have ended.
  */
 
 import type { Grant } from "../wire.js";
 import type { StepOptions } from "../worker/handler.js";
 import { PermanentError } from "../worker/outcomes.js";
+import { CompensationOrder } from "./compensations.js";
 import { type EncodedStep, encodeFailure } from "./encode.js";
 import { listSteps, StepCanceledError } from "./errors.js";
 import type { StepHistory } from "./history.js";
+import type { WorkflowHost } from "./host.js";
 import type { Delivery, PendingStep } from "./scheduler.js";
 
 /** Begins a step that has to run or open. */
@@ -29,6 +31,7 @@ export interface HeldStep {
 export class FinalRun {
   /** Set until the handler has received the failure of one of the steps in `#failing`. */
   cause: Grant["job"]["final_run"];
+  readonly compensations: CompensationOrder;
   #hasReachedInterruption = false;
   readonly #failing = new Set<string>();
   #held: HeldStep[] = [];
@@ -46,7 +49,9 @@ export class FinalRun {
   /** The steps whose children might still do the work that a compensation would undo, until they have settled. */
   readonly #childSteps = new Set<PendingStep>();
 
-  constructor({ job, replay }: Grant, history: StepHistory) {
+  constructor(host: WorkflowHost, history: StepHistory) {
+    const { job, replay } = host.grant;
+    this.compensations = new CompensationOrder(host);
     this.cause = job.final_run;
     this.#interrupted = replay?.interrupted;
 
@@ -93,7 +98,9 @@ export class FinalRun {
     return `the handler ended without calling the finished steps ${listSteps([...this.#unreached])}; check their effects`;
   }
 
-  onCalled(name: string): void {
+  onCalled(step: PendingStep, options: StepOptions): void {
+    const { name } = step;
+    this.compensations.onCalled(step, options);
     this.#unreached.delete(name);
     this.#landmarks.delete(name);
     if (this.#interrupted?.includes(name)) this.#hasReachedInterruption = true;
@@ -158,6 +165,8 @@ export class FinalRun {
   #canBegin({ options, cause }: HeldStep): boolean {
     if (cause) return false;
     if (!options.compensation) return !this.#awaitsCause;
+    // No unmarked step starts while the replay is behind.
+    if (!this.isBehind && this.compensations.mustWait()) return false;
     for (const step of this.#childSteps) if (step.position === undefined) return false;
     return true;
   }

@@ -90,14 +90,13 @@ export class WorkflowRun {
     private readonly host: WorkflowHost,
     private readonly history: StepHistory,
   ) {
-    const { replay } = host.grant;
     this.#hasStepOutcomes = host.grant.job.step_outcomes === true;
-    this.finalRun = new FinalRun(host.grant, history);
+    this.finalRun = new FinalRun(host, history);
     host.emitted?.onLoaded(history);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
-    this.replay = new ReplayProgress(history, replay);
-    this.#receipts = replay && new ReceiptTracker(history, replay);
+    this.replay = new ReplayProgress(history, host.grant.replay);
+    this.#receipts = host.grant.replay && new ReceiptTracker(history, host.grant.replay);
     this.suspension = new SuspensionRule(host);
     this.#actions = new StepActions(host, this.#recorder, {
       onOutcome: (step) => this.#outcomes.push(step),
@@ -298,7 +297,7 @@ export class WorkflowRun {
     const stored = this.#register(step, outer);
     checkCompensation(step.type, options, this.host.grant);
     if (options.compensation) this.#receipts?.compensations.add(step.name);
-    this.finalRun.onCalled(step.name);
+    this.finalRun.onCalled(step, options);
     this.host.emitted?.onCalled(step.name);
     this.#scheduler.add(step);
     this.#receipts?.onCalled(step);
@@ -357,6 +356,7 @@ export class WorkflowRun {
     this.host.emitted?.onDelivered(delivery.order);
     this.#receipts?.onDelivered(delivery);
     this.finalRun.onDelivered(delivery);
+    this.finalRun.compensations.onDelivered(delivery, this.failedSteps);
     this.#isContended = false;
     if (this.#undeliveredFailures.delete(name)) this.failedSteps.add(name);
   }
@@ -511,7 +511,8 @@ export class WorkflowRun {
     }
     if (!this.#hasEnded) finalRun.takeDelayedSteps().forEach((held) => this.#beginHeldStep(held, {}));
     if (!this.#hasEnded) this.#newWaits.push(...finalRun.failHeldSteps());
-    return false;
+    this.#scheduler.wakeUpAt(finalRun.compensations.waitsUntil);
+    return finalRun.compensations.waitsUntil < Infinity && !this.#isStopping;
   }
 
   /** An added step leads to the compensation, so `marks` gives it the same retries and the same protection. */
@@ -546,9 +547,8 @@ export class WorkflowRun {
   #receipt(steps: EncodedStep[], running: StepAction[]): WireReceipt | undefined {
     if (!this.#receipts) return undefined;
     // Work outside steps can still log a line for an outcome, and a replay must not silence that line.
-    const { emitted } = this.host;
-    emitted?.flush();
-    if (!this.suspension.mightHaveWork) this.#receipts.markReacted(emitted?.count ?? 0);
+    this.host.emitted?.flush();
+    if (!this.suspension.mightHaveWork) this.#receipts.markReacted(this.host.emitted?.count ?? 0);
 
     const compensating = running.some(({ options }) => options.compensation);
     const withdrawn = this.#receipts.withdrawWaitsFor(steps);

@@ -233,6 +233,7 @@ impl<'a> Step<'a> {
             match self.task.workflow().change(|run| run.poll_step(&self.name, context.waker(), self.task.interrupt())) {
                 Turn::Return(outcome) => {
                     self.task.drop_held_updates();
+                    self.warn_of_overlap();
                     return Poll::Ready(outcome);
                 }
                 Turn::RunCode(waker) => {
@@ -246,6 +247,15 @@ impl<'a> Step<'a> {
             Poll::Pending
         })
         .await
+    }
+
+    fn warn_of_overlap(&self) {
+        if !self.options.is_compensation {
+            return;
+        }
+        if let Some(warning) = self.task.workflow().change(Run::take_overlap_warning) {
+            self.task.log(warning);
+        }
     }
 
     fn finish_code(&self, CodeOutcome { result, elapsed }: CodeOutcome) {

@@ -22,8 +22,9 @@ def call(run: RunState, enter: Enter) -> tuple[Step, Any]:
     if run.is_over:
         run.suspender.resume_for_late_branch()
     step_call = run.open_call(enter)
+    step_call.blocks_event_loop = is_in_event_loop()
     try:
-        if is_in_event_loop() and run.executing and not (step_call.is_ready or step_call.code_steps):
+        if step_call.blocks_event_loop and run.executing and not (step_call.is_ready or step_call.code_steps):
             cause = "it would block the steps that are running; await the method of `task.aio` instead"
             run.reject(step_call.steps[0].name, cause)
         while _wait_for_turn(run, step_call):

@@ -22,6 +22,8 @@ class Call:
         self.is_queued = False
         #: Whether the call's stored outcome has had to wait for the handler to give up an earlier step again.
         self.was_held = False
+        #: Whether the caller blocks an event loop, so that the steps of other coroutines cannot end first.
+        self.blocks_event_loop = False
         #: The steps whose code the caller must start now.
         self.starting: list[Step] = []
 

@@ -20,6 +20,7 @@ from ...errors import StepFailed
 from ..task import Interrupted, Task, _ms
 from . import blocking
 from ._catch_up import CatchUp, list_steps
+from ._compensations import CompensationOrder
 from .call import Call
 from .history import History, ReplayPosition
 from .methods import Continued, Suspended
@@ -52,6 +53,7 @@ class RunState(RunRules):
         self._replay: Fields = task.claimed.get("replay") or {}
         self.receipt = Receipt(self._replay, task.held_since, self.emitted)
         self._catch_up = CatchUp(self.history, {}, None)
+        self._compensations = CompensationOrder(self)
 
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
@@ -124,12 +126,9 @@ class RunState(RunRules):
             self.hand_back()
             return False
 
-        if not call.is_queued and self._must_hold(call):
-            self.unstarted.discard(call)
-            self.held.add(call)
-            return False
-
         if not call.is_queued:
+            if self._postpone_call(call):
+                return False
             call.is_queued = True
             self._queue(call)
         if not call.code_steps:
@@ -245,6 +244,7 @@ class RunState(RunRules):
                 self._final_cause = None
             self.receipt.on_delivered(winner)
             self._catch_up.on_delivered(winner)
+            self._compensations.on_delivered(winner)
             self._retire(call, winner)
         return winner, self.result_of(winner)
 
@@ -380,6 +380,15 @@ class RunState(RunRules):
             return False
         is_canceled = self._final_cause["reason"] == "canceled"
         return not all(step.options.compensation and (is_canceled or step.type != "run") for step in call.live)
+
+    def _postpone_call(self, call: Call) -> bool:
+        """Returns whether the call must wait for other steps."""
+        if self._must_hold(call):
+            self.unstarted.discard(call)
+            self.held.add(call)
+            return True
+        # Unlike a held call, an unstarted call keeps the run from suspending, and is checked at intervals.
+        return self._compensations.must_wait(call)
 
     def _must_hold(self, call: Call) -> bool:
         if call.is_final:

@@ -2,7 +2,7 @@
 //!
 //! After a deploy, a step without an outcome can precede the steps that the handler must undo, or the failure for which
 //! it is compensating. It is held until the replay has caught up. A new step looks the same whether it precedes the
-//! history or follows a removed wait, so it never starts in a canceled job. A compensation waits for open children.
+//! history or follows a removed wait, so it never starts in a canceled job.
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -134,23 +134,17 @@ impl Run {
         if !self.catch_up.is_holding() || self.catch_up.is_behind() {
             return;
         }
-        let has_open_children = self.has_open_children();
+        let has_compensation = self.catch_up.held.iter().any(|(name, _)| self.compensations.contains(name));
+        let holds_compensations = has_compensation && self.holds_compensations();
         for (name, new_wait) in self.take_held_steps() {
             if self.open.get(&name).is_some_and(|step| step.is_final_failure) {
                 self.queue_held_step(name);
-            } else if has_open_children && self.compensations.contains(&name) {
+            } else if holds_compensations && self.compensations.contains(&name) {
                 self.catch_up.hold(&name, new_wait);
             } else {
                 self.start_held_step(name, new_wait);
             }
         }
-    }
-
-    /// Returns whether children might still do the work that a compensation would undo.
-    pub(super) fn has_open_children(&self) -> bool {
-        let unmarked = self.waiting.iter().filter(|name| !self.compensations.contains(*name));
-        let mut steps = unmarked.filter_map(|name| self.open.get(name));
-        steps.any(|step| step.shape.step_type == StepType::Children && !step.is_final_failure)
     }
 
     /// Decides what becomes of the held steps of a handler that can do nothing else. Returns false if they must wait.

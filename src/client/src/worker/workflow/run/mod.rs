@@ -2,10 +2,11 @@
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
 //! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs, and
-//! [`catch_up`] holds the steps that must not start or fail yet.
+//! [`catch_up`] and [`compensations`] hold the steps that must not start or fail yet.
 
 mod backoff;
 mod catch_up;
+mod compensations;
 mod legacy;
 mod receipts;
 mod recording;
@@ -26,6 +27,7 @@ pub(in crate::worker) use self::suspension::{Follow, SlotState};
 use self::{
     backoff::Backoffs,
     catch_up::CatchUp,
+    compensations::CodeWait,
     receipts::Receipts,
     suspension::{Idleness, Probe},
 };
@@ -127,6 +129,7 @@ pub(in crate::worker) struct Run {
     receipts: Receipts,
     backoffs: Backoffs,
     catch_up: CatchUp,
+    code_wait: CodeWait,
     probe: Probe,
     idleness: Idleness,
     slot: SlotState,
@@ -305,8 +308,8 @@ impl Run {
         let is_final_failure = order.is_none() && self.has_final_failure_for(&call);
 
         self.catch_up.note_call(name);
-        let is_early =
-            if call.options.is_compensation { self.has_open_children() } else { self.catch_up.awaits_cause() };
+        let is_early = order.is_none()
+            && if call.options.is_compensation { self.holds_compensations() } else { self.catch_up.awaits_cause() };
         // A step in backoff has already started, and holding it would skip its delay.
         let is_held = if is_final_failure { self.catch_up.is_behind() } else { is_early && retry_due.is_none() };
         if call.options.is_compensation {
@@ -321,7 +324,7 @@ impl Run {
             self.unreplayed.remove(name);
         }
 
-        let phase = match stored.zip(order) {
+        let phase = match self.history.get(name).zip(order) {
             Some((stored, order)) if stored.is_abandoned() => {
                 let deadline = opened_at + stored.duration() + self.settings.pending_work_timeout;
                 self.abandoned.insert(order, (Arc::clone(name), deadline));
@@ -422,6 +425,8 @@ impl Run {
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
                         self.catch_up.note_failure(error.reason());
                         self.failed_steps.push(Arc::clone(name));
+                    } else {
+                        self.keep_undone_failures(name);
                     }
                     self.note_delivery(name, order, &outcome);
                     return Turn::Return(outcome);

@@ -188,7 +188,7 @@ impl Run {
     fn can_suspend(&self) -> bool {
         // A queued step is about to start, unless the worker is stopping.
         let is_blocked = if self.queued.is_empty() { !self.waiting.is_empty() } else { self.is_stopping };
-        is_blocked && self.abandoned.is_empty()
+        is_blocked && self.abandoned.is_empty() && !self.is_holding_for_code()
     }
 
     fn widen_probe(&mut self) -> Progress {
@@ -293,7 +293,7 @@ impl Run {
     }
 
     /// Waiting must not be the reason why a job exceeds its time limit.
-    fn fit_in_time_limit(&self, delay: Duration, since: Instant) -> Duration {
+    pub(super) fn fit_in_time_limit(&self, delay: Duration, since: Instant) -> Duration {
         let Some((limit, started_at)) = self.settings.time_limit.zip(self.time_limit_started_at) else { return delay };
         delay.min(limit.saturating_sub(since.saturating_duration_since(started_at)) / 2)
     }
