@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import threading
+import uuid
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -77,6 +78,18 @@ def test_compensation_after_gather_follows_every_step_of_other_branch(flows: Flo
     flows.start(trip).get(60)
 
     assert effects == ["book", "unbook"]
+
+
+def test_signal_with_conflict_policy_submits_under_its_own_key(flows: Flows) -> None:
+    def chat() -> Any:
+        return current_task().wait_for("message")
+
+    function: Any = flows.define(chat)
+    key = f"chat-{uuid.uuid4()}"
+
+    job = flows.client.send_signal(key, "message", "hi", submit=function.using(on_conflict="retry_failed").spec())
+
+    assert job.refresh().fields["unique"] == key
 
 
 def test_continuation_keeps_choices_of_submitter_over_defaults_of_function(flows: Flows) -> None:

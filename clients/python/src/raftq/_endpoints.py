@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from ._running_job import parent_header
 from ._wire.request import Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
-from .spec import serialize_spec, times_to_ms
+from .spec import CallKey, serialize_spec, times_to_ms
 
 logger = logging.getLogger("raftq")
 
@@ -188,7 +188,9 @@ def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Map
     """Signals the live job that has a unique key, after submitting `spec` if there is none."""
     body = {"unique": unique, "name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
     if spec is not None:
-        body["job"] = serialize_spec(spec)
+        # A conflict policy makes a function derive a key from its call, but the signal's key identifies this job.
+        is_derived = isinstance(spec.get("unique"), CallKey)
+        body["job"] = serialize_spec({**spec, "unique": unique} if is_derived else spec)
     request = write("POST", "/v1/signals", body, _signaled)
     return request._replace(headers=parent_header())
 

@@ -20,6 +20,12 @@ OnConflict = Literal["keep", "retry_failed", "skip_succeeded", "add_if_failed", 
 INDEX_KEY = "raftq_index"
 
 
+class CallKey(str):
+    """A `unique` key that was derived from a call instead of chosen by the caller."""
+
+    __slots__ = ()
+
+
 class Needs(TypedDict, total=False):
     """The resources that a job requests."""
 

@@ -14,6 +14,7 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from .._legacy_calls import write_expiry as write_expiry  # noqa: PLC0414  Releases exported it from here.
+from ..spec import CallKey as CallKey  # noqa: PLC0414  Releases exported it from here.
 from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
@@ -70,12 +71,6 @@ def write(options: Mapping[str, Any], call: Invocation) -> None:
 def retries_failed_call(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
     """Returns whether a call defaults to `retry_failed`. A call that must not run twice is never retried implicitly."""
     return bool(options.get("unique_call")) and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False
-
-
-class CallKey(str):
-    """A `unique` key that was derived from a call instead of chosen by the caller."""
-
-    __slots__ = ()
 
 
 def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:
