@@ -390,6 +390,8 @@ rules! {
         successors_keep_work,
         /// A value that a workflow emits outside steps is identified by its place ([`crate::stream`]).
         values_have_places,
+        /// Retention keeps the children that a retry of their parent would otherwise start over.
+        retention_spares_children,
     }
 }
 

@@ -8,15 +8,16 @@ use raftq_types::{
         LeaseActionModifier, PolicyChange,
     },
     ids::JobId,
-    job::{Depends, FinalStatuses, JobRef, Spec, Status},
+    job::{Depends, FailureRule, FinalStatuses, JobRef, Spec, Status},
     refusal::{Constraint, Refusal},
     workflow::StepStatus,
 };
 
 use crate::harness::{
+    batches::delete_after,
     log::{cancel, spec},
     replica::Replica,
-    workflows::{all, child, fail, fail_at, json, succeed},
+    workflows::{all, child, fail, fail_at, json, run, succeed},
 };
 
 fn keyed(key: &str) -> Spec {
@@ -159,5 +160,65 @@ fn submit_child_that_waits_for_ancestor_is_rejected() {
     for (spec, field) in cases {
         let rejection = Constraint::WaitCycle.at(format!("steps[0].jobs[1].{field}"));
         assert_eq!(replica.try_call(parent, Suspend(all("parts", vec![child(), spec]))), Err(rejection));
+    }
+}
+
+/// Returns a failed parent and its finished child, which has failed after its first step.
+fn parent_of_failed_workflow(replica: &mut Replica) -> (JobId, JobId) {
+    let mut parent_spec = spec();
+    parent_spec.policy.retries = 0;
+    parent_spec.policy.on_failure = FailureRule::Bury;
+    let mut child_spec = child();
+    child_spec.policy.retries = 0;
+
+    let parent = replica.begin(parent_spec);
+    replica.call(parent, Suspend(all("parts", vec![child_spec])));
+    let child = replica.child_ids(parent)[0];
+    replica.resume(child);
+    replica.call(child, Record(run("charge", "1")));
+    replica.call(child, fail());
+
+    replica.end(parent, fail_at("parts"));
+    (parent, child)
+}
+
+#[test]
+fn retry_parent_after_the_deletion_age_continues_the_same_child() {
+    for is_repaired in [false, true] {
+        let mut replica = Replica::new();
+        let (parent, id) = parent_of_failed_workflow(&mut replica);
+        if is_repaired {
+            replica.accept(Command::Kick { ids: vec![id] });
+            replica.end(id, succeed("1"));
+        }
+        replica.accept(delete_after(1_000));
+        replica.advance(600_000);
+        replica.reload();
+
+        replica.accept(Command::Kick { ids: vec![parent] });
+        replica.end(parent, Suspend(all("parts", vec![child()])));
+
+        assert_eq!(replica.child_ids(parent), [id]);
+    }
+}
+
+#[test]
+fn delete_or_complete_failed_parent_returns_its_child_to_retention() {
+    for is_deleted in [false, true] {
+        let mut replica = Replica::new();
+        let (parent, id) = parent_of_failed_workflow(&mut replica);
+        replica.accept(delete_after(1_000));
+        replica.advance(600_000);
+        assert!(replica.find_job(id).is_some());
+
+        if is_deleted {
+            replica.accept(Command::Delete { ids: vec![parent] });
+        } else {
+            replica.accept(Command::Kick { ids: vec![parent] });
+            replica.end(parent, succeed("1"));
+        }
+        replica.advance(600_000);
+
+        assert!(replica.find_job(id).is_none());
     }
 }

@@ -151,6 +151,7 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
         context.state.changes.meter.charge(deletion_cost(job));
         if job.workflow().is_some() {
             context.release_shared_results(job.id);
+            context.release_retained_children(job.id);
             handover::delete_rows(context, job);
         }
     }

@@ -152,7 +152,7 @@ fn process_job(context: &mut ApplyContext, queue: &Arc<str>, end: WallMs, id: Jo
     context.remove_from_retention_index(queue, end, id.into());
     let ended = context.finished_row(id).expect("an indexed job has a row");
     if context.state.retention.overrides_deletion(queue) {
-        for unneeded in retention::spare_inputs(context, vec![ended]) {
+        for unneeded in retention::spare_needed_jobs(context, vec![ended]) {
             delete::remove_finished(context, &[&unneeded.job]);
         }
     } else if ended.job.archived {

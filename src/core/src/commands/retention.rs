@@ -171,12 +171,24 @@ fn read_and_process(
             RetentionAction::Archive => archive::move_all_to_archive(context, finished),
             RetentionAction::Delete(_) => {
                 let finished = queue_retention::hand_over(context, finished);
-                let finished = spare_inputs(context, finished);
+                let finished = spare_needed_jobs(context, finished);
                 delete::remove_finished(context, &finished.iter().map(|ended| &*ended.job).collect::<Vec<_>>());
             }
         }
         budget.update(context);
     }
+}
+
+/// Like [`spare_inputs`], but also spares the children that a retry of their parent needs.
+pub fn spare_needed_jobs(context: &mut ApplyContext, finished: Vec<FinishedJob>) -> Vec<FinishedJob> {
+    let mut others = Vec::with_capacity(finished.len());
+    for ended in spare_inputs(context, finished) {
+        match context.parent_that_needs(&ended.job) {
+            Some(parent) => retain_for(context, ended, parent),
+            None => others.push(ended),
+        }
+    }
+    others
 }
 
 /// Archives the jobs whose results a live job can still read, or whose IDs still name a workflow. Returns the others.
@@ -194,17 +206,21 @@ pub fn spare_inputs(context: &mut ApplyContext, finished: Vec<FinishedJob>) -> V
             continue;
         }
 
-        let reader = readers.get(&id).copied().or_else(|| context.reader_by_id(id));
-        let Some((reader, ended_at)) = reader.zip(ended.job.ended_at.time()) else {
-            others.push(ended);
-            continue;
-        };
-        if !ended.job.archived {
-            archive::move_all_to_archive(context, vec![ended]);
+        match readers.get(&id).copied().or_else(|| context.reader_by_id(id)) {
+            Some(reader) => retain_for(context, ended, reader),
+            None => others.push(ended),
         }
-        context.retain_input(id, ended_at, reader);
     }
     others
+}
+
+fn retain_for(context: &mut ApplyContext, ended: FinishedJob, reader: JobId) {
+    let id = ended.job.id;
+    let ended_at = ended.job.ended_at.time().expect("a finished job has a finish time");
+    if !ended.job.archived {
+        archive::move_all_to_archive(context, vec![ended]);
+    }
+    context.retain_input(id, ended_at, reader);
 }
 
 /// Reads the rows of these jobs, and returns them in the same order.

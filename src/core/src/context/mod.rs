@@ -28,6 +28,7 @@ mod permissions;
 pub mod plain_jobs;
 mod queue_retention;
 mod resolve_dependencies;
+mod retained_children;
 mod run_history;
 mod search_index;
 mod shared_results;

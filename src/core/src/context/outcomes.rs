@@ -114,6 +114,11 @@ impl ApplyContext<'_> {
 
     /// Records that the parent handles this failure. Retrying only the child could pack an order that was refunded.
     fn assign_failure(&mut self, child: JobId, parent: JobId) {
+        if self.state.rules().retention_spares_children && self.find_unchecked(child).is_some() {
+            // Retention must read the job to learn whether a user has repaired it since.
+            self.list_as_not_plain(child);
+        }
+
         if self.live_job(child).is_some() {
             self.change_silently(AuthorizedJob::system(child), |job, _| job.lineage_mut().failure_owner = Some(parent));
         } else if let Some(mut finished) = self.finished_row(child) {

@@ -43,6 +43,10 @@ impl ApplyContext<'_> {
     /// still have its dependencies.
     pub fn finish_in_batches(&mut self, job: &Job, status: Status) {
         self.stop_reading_batches(job);
+        if status == Status::Success && job.workflow().is_some() {
+            self.release_retained_children(job.id);
+        }
+
         let mut memberships = self.batch_memberships(job.id);
         if memberships.is_empty() {
             return;
