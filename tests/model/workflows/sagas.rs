@@ -112,6 +112,25 @@ fn fail_compensation_survives_retention_and_a_plain_cancel() {
     assert_eq!(replica.status(id), Status::Canceled);
 }
 
+#[test]
+fn fail_child_belongs_to_the_parent_unless_its_compensation_has_failed() {
+    for is_released in [true, false] {
+        let mut replica = Replica::new();
+        let parent = replica.begin(spec());
+        replica.call(parent, Suspend(all("seat", vec![child()])));
+        let id = replica.child_ids(parent)[0];
+        replica.resume_with_outcomes(id);
+        let compensating = Receipt { received: 1, compensating: true, ..Receipt::default() };
+        replica.call(id, with_receipt(Record(failed_run("print")), compensating));
+
+        let release = if is_released { run("release", "1") } else { failed_run("release") };
+        replica.call(id, with_receipt(Record(release), Receipt { received: 1, ..Receipt::default() }));
+        replica.call(id, if is_released { raise(&[]) } else { raise(&["release"]) });
+
+        assert_eq!(replica.job(id).failure_owner(), is_released.then_some(parent));
+    }
+}
+
 fn permanent_failure() -> LeaseAction {
     LeaseAction::Failure {
         fail_reason: "exception".into(),

@@ -118,6 +118,10 @@ impl ApplyContext<'_> {
             // Retention must read the job to learn whether a user has repaired it since.
             self.list_as_not_plain(child);
         }
+        // Only the child's own retry finishes its compensation, so that failure must stay visible.
+        if self.find_unchecked(child).is_some_and(|found| has_failed_compensation(found.job())) {
+            return;
+        }
 
         if self.live_job(child).is_some() {
             self.change_silently(AuthorizedJob::system(child), |job, _| job.lineage_mut().failure_owner = Some(parent));
@@ -178,6 +182,12 @@ impl ApplyContext<'_> {
         }
         outcome
     }
+}
+
+/// Returns whether a retry of this failed job would continue to undo its steps. Always false below feature level 15.
+fn has_failed_compensation(job: &Job) -> bool {
+    let is_undoing = job.step_state().is_some_and(|state| state.is_undoing);
+    is_undoing && job.workflow().is_some_and(|workflow| !workflow.failed_steps.is_empty())
 }
 
 fn outcome_of_deleted_job() -> ChildOutcome {
