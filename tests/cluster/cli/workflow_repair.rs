@@ -55,6 +55,15 @@ fn retry_by_selection_skips_child_whose_parent_received_its_failure() {
 }
 
 #[test]
+fn edit_arguments_of_workflow_says_that_its_children_keep_theirs() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    refund_order(&session);
+
+    piped_with_note(&cluster, "edit 1 --args 7", "children keep their old arguments");
+}
+
+#[test]
 fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

@@ -94,6 +94,9 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     }
 
     Box::pin(warn_if_long_in_pool(context, &target.selection, &patch)).await;
+    if patch.contains_key("args") || patch.contains_key("body") {
+        Box::pin(warn_if_steps_keep_arguments(context, &target.selection)).await;
+    }
 
     let change = describe_patch(&patch);
     let row_patch = RowPatch { fields: patch.clone(), requests, assigned };
@@ -186,6 +189,19 @@ async fn warn_if_long_in_pool(
     let mut queues = jobs.iter().filter(|job| is_command(&job.kind)).map(|job| new_queue.unwrap_or(&job.queue));
     context.output.note(&queues.find_map(|queue| long_commands::warning(&queue.into(), &pool, members))?);
     Some(())
+}
+
+/// Warns that new arguments do not reach the steps that a workflow has recorded. Ignores read errors.
+async fn warn_if_steps_keep_arguments(context: &CliContext, selection: &SelectorArgs) {
+    let live = selection.with_statuses(&JobStatus::LIVE);
+    let jobs = resolve_selector::read_jobs(context, &live, &[Field::Id, Field::StepCount]).await.unwrap_or_default();
+    if let Some(job) = jobs.iter().find(|job| job.step_count > 0) {
+        let id = job.id;
+        context.output.note(&format!(
+            "job {id} has recorded steps, which keep their results, and whose children keep their old arguments; to \
+             repeat a step with the new arguments, use `raftq retry {id} --from STEP`"
+        ));
+    }
 }
 
 /// Asks the cluster about each job's own patch.
