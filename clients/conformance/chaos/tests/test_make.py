@@ -186,6 +186,22 @@ def test_second_stage_in_the_group_of_the_first_warns(terminal):
     assert "give it its own group" in terminal.last_notes
 
 
+def test_files_with_one_name_and_different_further_groups_keep_their_jobs(terminal):
+    def submit(sample, *options):
+        line = {"as": "align", "queue": terminal.name, "groups": [terminal.name, terminal.name + sample], "shell": sample}
+        terminal.run("submit", "--key", "as", "--file", "-", *options, stdin=json.dumps(line))
+        return terminal.run("list", "--group", terminal.name, "--state", "waiting", "--no-headers", "-o", "id").split()
+
+    submit("a")
+    submit("b")
+    jobs = submit("c")
+
+    assert len(jobs) == 3
+    assert submit("a") == jobs
+    assert submit("b") == jobs
+    assert submit("b", "--prune") == [jobs[1]]
+
+
 def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
     submit = ["submit", "--queue", terminal.name, "--group"]
     warnings = []

@@ -136,8 +136,24 @@ impl<'a> Planner<'a> {
             format!("{}{}", kind.prefix(), text_digest(&(row_key("as", "as"), groups, name))).into()
         };
         let key = named_key(std::slice::from_ref(group));
-        let released = (version.groups.len() > 1).then(|| named_key(&version.groups));
-        released.filter(|released| self.newest_job(released) > self.newest_job(&key)).unwrap_or(key)
+        if version.groups.len() <= 1 {
+            return key;
+        }
+
+        // One file per sample can repeat its names under a common first group, and 0.14.0 keeps those jobs apart.
+        let newest = self.newest_job(&key);
+        let is_other_work = kind == KeyKind::Pipeline && newest.is_some_and(|id| self.has_other_groups(id, version));
+        let released = named_key(&version.groups);
+        if is_other_work || self.newest_job(&released) > newest { released } else { key }
+    }
+
+    /// Returns whether the job and the line each have a group that the other lacks.
+    fn has_other_groups(&self, id: JobId, version: &RowVersion) -> bool {
+        let rows = read::query_and_pin(self.view, |_| ()).rows;
+        read::stored_spec(&*rows, id).is_some_and(|spec| {
+            spec.groups.iter().any(|group| !version.groups.contains(group))
+                && version.groups.iter().any(|group| !spec.groups.contains(group))
+        })
     }
 
     fn newest_job(&self, key: &Arc<str>) -> Option<JobId> {
