@@ -272,9 +272,10 @@ def test_prune_in_older_run_recommends_only_a_backfill(node, terminal):
     assert "again" not in terminal.last_notes
 
 
-def test_skip_run_waits_for_the_batch_but_not_for_its_failure(node, terminal):
+def test_skip_run_waits_for_the_batch_but_not_for_its_failure_or_ungrouped_jobs(node, terminal):
     add_schedule(node, terminal, "--every", "1s", "--overlap", "skip-run")
-    end(terminal, until("the first run", lambda: claim(terminal, "run")), jobs=[member(terminal)])
+    cleanup = member(terminal, kind="cleanup", groups=[], delay_ms=7 * DAY_MS)
+    end(terminal, until("the first run", lambda: claim(terminal, "run")), jobs=[member(terminal), cleanup])
 
     last_slot = schedule(node, terminal, "show")["last"]
     until("the next slot", lambda: schedule(node, terminal, "show")["last"] != last_slot)

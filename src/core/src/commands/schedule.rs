@@ -315,8 +315,10 @@ fn unfinished_run(context: &ApplyContext, name: &str, schedule: &Schedule) -> Op
         return unfinished_job;
     }
 
-    let runs = context.state.recent_runs(context.rows, &name.into(), limits::RECENT_RUNS);
-    runs.iter().rfind(|run| run.is_in_progress).map(|run| run.job)
+    // Every run is read, because the reads count toward the entry's budget, as they do in 0.14.0.
+    let mut runs = context.state.recent_run_jobs(context.rows, &name.into(), limits::RECENT_RUNS);
+    runs.retain(|job| context.state.blocks_next_run(context.rows, *job));
+    runs.pop()
 }
 
 pub(super) fn covers_whole_run(context: &ApplyContext, name: &str) -> bool {

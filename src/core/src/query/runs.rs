@@ -1,4 +1,4 @@
-//! The outcomes of a schedule's runs. Views, the overlap policy and backfills all use [`State::schedule_run`].
+//! The outcomes of a schedule's runs. Views, the overlap policy and backfills all use the same summary.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,7 +10,7 @@ use raftq_types::{
 use crate::{
     rows::{
         RowReader,
-        batches::{Batch, failure_key},
+        batches::{Batch, NO_GROUP, failure_key},
         keys,
         runs::{BatchTotals, RunHistory},
     },
@@ -49,9 +49,19 @@ impl State {
 
     /// Returns the runs of up to `limit` latest slots, oldest first.
     pub fn recent_runs(&self, rows: &dyn RowReader, name: &Arc<str>, limit: usize) -> Vec<RunSummary> {
+        self.recent_run_jobs(rows, name, limit).into_iter().filter_map(|job| self.schedule_run(rows, job)).collect()
+    }
+
+    /// Returns the jobs of [`Self::recent_runs`].
+    pub(crate) fn recent_run_jobs(&self, rows: &dyn RowReader, name: &Arc<str>, limit: usize) -> Vec<JobId> {
         let recent = self.run_history(rows, name).recent;
-        let latest = &recent[recent.len().saturating_sub(limit)..];
-        latest.iter().filter_map(|(_, job)| self.schedule_run(rows, *job)).collect()
+        recent[recent.len().saturating_sub(limit)..].iter().map(|(_, job)| *job).collect()
+    }
+
+    /// Returns whether `--overlap skip-run` waits for the run that began with this job. Jobs without a group don't count,
+    /// because a cleanup that is delayed by a week would stop the schedule.
+    pub fn blocks_next_run(&self, rows: &dyn RowReader, job: JobId) -> bool {
+        self.summarize_run(rows, job, |batch| *batch.group != *NO_GROUP).is_some_and(|run| run.is_in_progress)
     }
 
     /// Returns the job of the newest stored run of each slot.
@@ -79,6 +89,10 @@ impl State {
 
     /// Describes the run that began with this job.
     pub fn schedule_run(&self, rows: &dyn RowReader, job: JobId) -> Option<RunSummary> {
+        self.summarize_run(rows, job, |_| true)
+    }
+
+    fn summarize_run(&self, rows: &dyn RowReader, job: JobId, counts_batch: fn(&Batch) -> bool) -> Option<RunSummary> {
         let record = self.changes.read(rows, keys::RunRecord(job))?;
         let current = self.changes.read(rows, keys::LatestContinuation(job)).map_or(job, JobId);
         let live_job = self.job(current);
@@ -95,7 +109,12 @@ impl State {
 
         let counted = self.changes.scan_prefix(rows, keys::CountedRunBatch(job, 0));
         for (id, last_older_job) in counted.map_all(|keys::CountedRunBatch(_, id), last| (id, JobId(last))) {
-            self.add_run_batch(rows, &mut batches, &self.batch(rows, id), last_older_job);
+            let batch = self.batch(rows, id);
+            if !counts_batch(&batch) {
+                continue;
+            }
+
+            self.add_run_batch(rows, &mut batches, &batch, last_older_job);
             index.live_counts(id).for_each(|(_, counts)| live.add_live(counts));
             has_live_member |= index.is_live(id);
             can_run |= [Activity::Active, Activity::Deferred, Activity::Delayed]

@@ -85,7 +85,7 @@ fn unfinished_run(
     }
 
     let waits_for_batches = rows.read(keys::WholeRunOverlap(Arc::clone(name))).is_some();
-    run.filter(|run| waits_for_batches && run.is_in_progress)
+    run.filter(|run| waits_for_batches && state.blocks_next_run(rows, run.job))
         .map(|run| BlockingJob { id, submitted_at: run.submitted_at })
 }
 
