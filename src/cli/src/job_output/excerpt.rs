@@ -32,7 +32,7 @@ async fn print_output(context: &CliContext, id: u64) -> Result<(), CliError> {
         return Ok(context.output.json(&output.raw)?);
     }
     if output.attempt == 0 {
-        context.output.note(&format!("job {id} has not run yet"));
+        context.output.note(&format!("job {id} has not run yet; `raftq show {id}` says why"));
     }
 
     let stdout = output.stdout.as_deref().unwrap_or_default();

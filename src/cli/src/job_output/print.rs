@@ -189,7 +189,7 @@ async fn print_without_attempt(
 ) -> Result<(), CliError> {
     let job = read_ops(context, id).await?;
     if !job.ops.iter().any(|op| op.attempts > 0 && !is_command(&op.kind)) {
-        context.output.note(&format!("job {id} has not run yet"));
+        context.output.note(&format!("job {id} has not run yet; `raftq show {id}` says why"));
     } else if selection.name != Some(StreamName::Stdout) {
         print_job_log(context, &job, selection, head).await?;
     }
