@@ -189,17 +189,17 @@ def test_second_stage_in_the_group_of_the_first_warns(terminal):
 def test_files_with_one_name_and_different_further_groups_keep_their_jobs(terminal):
     def submit(sample, *options):
         line = {"as": "align", "queue": terminal.name, "groups": [terminal.name, terminal.name + sample], "shell": sample}
-        terminal.run("submit", "--key", "as", "--file", "-", *options, stdin=json.dumps(line))
-        return terminal.run("list", "--group", terminal.name, "--state", "waiting", "--no-headers", "-o", "id").split()
+        return int(terminal.run("submit", "--key", "as", "--file", "-", *options, stdin=json.dumps(line)))
 
-    submit("a")
-    submit("b")
-    jobs = submit("c")
+    def statuses(ids):
+        return [terminal.api.call("GET", f"/v1/jobs/{job}")["status"] for job in ids]
 
-    assert len(jobs) == 3
-    assert submit("a") == jobs
-    assert submit("b") == jobs
-    assert submit("b", "--prune") == [jobs[1]]
+    ids = [submit(sample) for sample in "abc"]
+    assert statuses(ids) == ["queued"] * 3
+    assert [submit(sample) for sample in "abc"] == ids
+
+    assert submit("b", "--prune") == ids[1]
+    assert statuses(ids) == ["canceled", "queued", "canceled"]
 
 
 def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
