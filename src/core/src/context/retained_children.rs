@@ -36,7 +36,10 @@ impl ApplyContext<'_> {
     /// A step stores the result of a child that succeeds in time, and a job that has done nothing can start over.
     fn has_work_to_keep(&self, job: &Job) -> bool {
         if job.status() == Status::Success {
-            return self.read(keys::Counts(job.id)).is_some_and(|counts| counts.kicks > 0);
+            // Most jobs succeed in their first attempt, and deleting those must not cost another read.
+            let has_run_twice = job.ops.iter().any(|op| op.runs.as_ref().is_some_and(|runs| runs.recorded > 1));
+            return (has_run_twice || job.has_steps())
+                && self.read(keys::Counts(job.id)).is_some_and(|counts| counts.kicks > 0);
         }
         job.has_steps() || job.chain().is_some() || (job.failure_owner().is_some() && job.current() > 0)
     }
