@@ -197,8 +197,10 @@ def test_files_with_one_name_and_different_further_groups_keep_their_jobs(termin
     ids = [submit(sample) for sample in "abc"]
     assert statuses(ids) == ["queued"] * 3
     assert [submit(sample) for sample in "abc"] == ids
+    assert "they stay" in terminal.last_notes
 
     assert submit("b", "--prune") == ids[1]
+    assert "same names but other groups" in terminal.last_notes
     assert statuses(ids) == ["canceled", "queued", "canceled"]
 
 

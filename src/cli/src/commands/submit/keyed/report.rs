@@ -1,8 +1,8 @@
 //! Explains a plan: what runs again and why, what stops, and what is left over.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
-use raftq_api::endpoints::{KeyKind, ReplaceReason, RowAction};
+use raftq_api::endpoints::{ExistingJob, KeyKind, ReplaceReason, RowAction};
 
 use super::{KeyedPlan, Purpose};
 use crate::{
@@ -43,6 +43,7 @@ impl KeyedPlan {
         }
         notes.extend(self.owned_jobs_note());
         notes.extend(self.replaced_stage_note());
+        notes.extend(self.removed_namesakes_note());
         if self.list.appends_output && self.actions.positions(RowAction::Replace).next().is_some() {
             notes.push(APPENDED_OUTPUT.to_owned());
         }
@@ -88,6 +89,34 @@ impl KeyedPlan {
         })
     }
 
+    /// A line that has moved to other groups looks exactly like the same line in another sample's file.
+    fn removed_namesakes_note(&self) -> Option<String> {
+        let ids = self.namesakes(self.removed());
+        (!ids.is_empty()).then(|| {
+            format!(
+                "--prune removes {} ({}) with the same names but other groups; if another file submits such jobs, \
+                 submit it again, and use --prune only with a file that has them all",
+                pluralize(ids.len() as u64, "job"),
+                list_ids(&ids)
+            )
+        })
+    }
+
+    /// Returns the jobs that have the name of a line, and a group that the file does not name.
+    fn namesakes<'a>(&self, jobs: impl IntoIterator<Item = &'a ExistingJob>) -> Vec<u64> {
+        if self.list.kind != KeyKind::Pipeline {
+            return Vec::new();
+        }
+
+        let names: HashSet<&str> = self.list.versions.iter().filter_map(|line| line.name.as_deref()).collect();
+        let groups: HashSet<&str> = self.list.groups.iter().map(|group| &**group).collect();
+        jobs.into_iter()
+            .filter(|job| job.name.as_deref().is_some_and(|name| names.contains(name)))
+            .filter(|job| job.groups.iter().any(|group| !groups.contains(&**group)))
+            .map(|job| job.id.0)
+            .collect()
+    }
+
     /// Returns `None` if the cluster is too old to tell.
     fn reason(&self, position: usize, table: Option<&TableJobs>) -> Option<String> {
         let row = &self.rows[position];
@@ -126,6 +155,10 @@ impl KeyedPlan {
                 ),
                 // Named jobs often share a group, and with --prune, each would remove the others.
                 None if self.list.kind == KeyKind::Job => "jobs with other keys stay in the batch".to_owned(),
+                None if !self.namesakes(jobs).is_empty() => {
+                    "they stay, as is right if each file has only its own jobs; if lines have moved, add --prune"
+                        .to_owned()
+                }
                 None => hint.clone(),
             };
             notes.push(format!("group `{group}` has {count} that the {source} lacks ({}); {remedy}", list_ids(&ids)));
