@@ -149,9 +149,10 @@ def test_worker_during_outage_claims_nothing_from_former_cluster(scenario: Scena
     scenario.worker(driver=scenario.driver(addresses))
     scenario.finished_job(scenario.enqueue())
 
+    # If both proxies failed at once, `raftq worker` would reach the old cluster at the members' own addresses.
+    before_restore.remove()
     power_failure = old.drop_requests(bool)
     old.break_connections()
-    before_restore.remove()
     other.finished_job(other.enqueue())
 
     # The worker repeats the request that the outage interrupts. That can be an offer, or a report that carries a claim.
