@@ -192,46 +192,95 @@ def test_backfill_of_failed_night_runs_its_callback_once(node, terminal, verdict
     verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
 
 
-@pytest.mark.parametrize("identity", ["--once", "--key=publish"])
-@pytest.mark.parametrize("night", ["running", "failed"])
-def test_script_by_hand_leaves_the_night_alone(node, terminal, identity, night):
+def run_table(terminal, rows, *options, in_job=None):
+    table = ["--group", terminal.name, "--queue", terminal.name, "--key=id", *options, "--table", "-", "--", "true"]
+    terminal.run("submit", *table, stdin="\n".join(["id", *rows]), in_job=in_job)
+
+
+def submit_publisher(terminal, identity, in_job=None):
+    job = [
+        "--group",
+        f"{terminal.name}.publish",
+        "--queue",
+        terminal.name,
+        "--kind",
+        "publish",
+        "--args",
+        json.dumps(terminal.name),
+    ]
+    return int(terminal.run("submit", *job, identity, f"--depends=group:{terminal.name}:success", in_job=in_job))
+
+
+def published(terminal):
+    return [grant["job"]["id"] for grant in claim(terminal, "publish")]
+
+
+def start_night(node, terminal, identity="--once"):
+    """Returns the night's callback and its running rows."""
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
-    submit = ["submit", "--queue", terminal.name, "--group"]
-
-    def run_script(rows, in_job=None):
-        terminal.run(
-            *submit, terminal.name, "--key=id", "--prune", "--table", "-", "--", "true", stdin=f"id\n{rows}", in_job=in_job
-        )
-        callback = [
-            identity,
-            f"--depends=group:{terminal.name}:success",
-            "--kind",
-            "publish",
-            "--args",
-            json.dumps(terminal.name),
-        ]
-        return int(terminal.run(*submit, f"{terminal.name}.publish", *callback, in_job=in_job))
-
-    def published():
-        return [grant["job"]["id"] for grant in claim(terminal, "publish")]
-
     backfill(node, terminal, 1, 1)
     runs = claim(terminal, "run")
-    nightly = run_script("a\nb", runs[0]["job"]["id"])
+    run_table(terminal, "ab", "--prune", in_job=runs[0]["job"]["id"])
+    callback = submit_publisher(terminal, identity, runs[0]["job"]["id"])
     end(terminal, runs)
-    rows = claim(terminal, "exec")
+    return callback, claim(terminal, "exec")
+
+
+def run_states(node, terminal):
+    return [run["state"] for run in schedule(node, terminal, "show")["runs"]]
+
+
+@pytest.mark.parametrize("identity", ["--once", "--key=publish"])
+@pytest.mark.parametrize(
+    ("night", "options"), [("running", ["--prune"]), ("failed", []), ("failed", ["--prune", "--new-batch"])], ids=str
+)
+def test_script_by_hand_leaves_the_night_alone(node, terminal, identity, night, options):
+    nightly, rows = start_night(node, terminal, identity)
     if night == "failed":
         end(terminal, rows, "failure")
 
-    by_hand = run_script("a\nc")
+    run_table(terminal, "ac", *options)
+    by_hand = submit_publisher(terminal, identity)
     end(terminal, claim(terminal, "exec"))
 
     assert by_hand != nightly
-    assert published() == [by_hand], terminal.take_transcript()
-    assert [run["state"] for run in schedule(node, terminal, "show")["runs"]] == [night]
+    assert published(terminal) == [by_hand], terminal.take_transcript()
+    assert run_states(node, terminal) == [night]
     if night == "running":
         end(terminal, rows)
-        assert published() == [nightly]
+        assert published(terminal) == [nightly]
+
+
+@pytest.mark.parametrize("failed_repairs", [0, 2])
+def test_complete_table_by_hand_repairs_a_failed_night(node, terminal, failed_repairs):
+    nightly, rows = start_night(node, terminal)
+    end(terminal, rows[1:], "failure")
+    end(terminal, rows[:1])
+
+    for outcome in [*["failure"] * failed_repairs, "success"]:
+        run_table(terminal, "ac", "--prune")
+        assert f"stands in for a run of schedule `{terminal.name}`" in terminal.last_notes
+        assert published(terminal) == []
+        end(terminal, claim(terminal, "exec"), outcome)
+
+    callbacks = claim(terminal, "publish")
+    assert [grant["job"]["id"] for grant in callbacks] == [nightly], terminal.take_transcript()
+    end(terminal, callbacks)
+    assert run_states(node, terminal) == ["succeeded"]
+
+
+def test_script_by_hand_names_the_kept_jobs_that_precede_a_night(node, terminal):
+    run_table(terminal, "a")
+    [early] = claim(terminal, "exec")
+    end(terminal, [early])
+    end(terminal, start_night(node, terminal)[1])
+
+    run_table(terminal, "a")
+    assert f"keeping 1 finished job ({early['job']['id']}) from before a scheduled run" in terminal.last_notes
+    assert "backfill" not in terminal.last_notes
+
+    run_table(terminal, "a")
+    assert "scheduled run" not in terminal.last_notes
 
 
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):

@@ -1,12 +1,13 @@
 //! `--key` and `--prune`, for a table, a pipeline or a single job (docs/reference/tables.md, Keys).
 //!
 //! `list` describes each of the three as rows with keys and revisions, which the cluster compares with their jobs. This
-//! module removes the jobs that are left over, `directories` notices another project's jobs, and `report` explains the
-//! plan.
+//! module removes the jobs that are left over, `directories` notices another project's jobs, `runs` notices those of a
+//! schedule, and `report` explains the plan.
 
 mod directories;
 mod list;
 mod report;
+mod runs;
 
 use std::{
     cmp::Reverse,
@@ -22,6 +23,7 @@ use raftq_api::{
 use raftq_types::error_code::ErrorCode;
 
 pub use self::list::{KeyedList, Purpose};
+use self::runs::OtherRun;
 use super::{
     legacy_plan,
     plan::{Actions, compare, read_dependents},
@@ -64,8 +66,10 @@ pub struct KeyedPlan {
     pub rows: Vec<RowPlan>,
     /// The groups that need a new batch, because the current one was reset, would count deleted jobs or is a run's.
     pub new_batches: BTreeSet<Arc<str>>,
-    /// The schedule of each run whose batch the submission leaves for a new one, by group.
-    bypassed_runs: BTreeMap<Arc<str>, Arc<str>>,
+    /// The runs whose batches the submission leaves for new ones, by group.
+    bypassed_runs: BTreeMap<Arc<str>, OtherRun>,
+    /// The failed run whose batch a table continues.
+    repaired_run: Option<OtherRun>,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.
     pub highest_index_of_run: Option<i64>,
     /// Whether keyed jobs have submitted members, which would leave with them unless this submission names them too.
@@ -114,6 +118,7 @@ impl KeyedPlan {
             rows: Vec::new(),
             new_batches: BTreeSet::new(),
             bypassed_runs: BTreeMap::new(),
+            repaired_run: None,
             highest_index_of_run: None,
             has_owners: false,
             leftovers: BTreeMap::new(),
@@ -161,6 +166,9 @@ impl KeyedPlan {
     pub async fn begin(&mut self, context: &CliContext) -> Result<bool, CliError> {
         if !self.take_over(context).await? {
             return Ok(false);
+        }
+        if let Some(warning) = self.repair_warning() {
+            context.output.note(&warning);
         }
 
         for (group, ids) in self.regrouped() {
@@ -218,15 +226,12 @@ impl KeyedPlan {
             // Only its first group has leftovers of a table.
             if is_table && position > 0 {
                 let batch = compare(context, &group, &[], self.request()).await?;
-                if let Some(schedule) = batch.other_schedule {
-                    self.bypass_run(group, schedule);
-                }
+                self.bypasses_run(&group, &batch);
                 continue;
             }
 
             let batch = if is_complete { first.clone() } else { self.list_members(context, &group).await? };
-            if let Some(schedule) = batch.other_schedule {
-                self.bypass_run(group, schedule);
+            if self.bypasses_run(&group, &batch) {
                 continue;
             }
             if is_table && batch.in_run == Some(true) {
@@ -250,19 +255,6 @@ impl KeyedPlan {
             }
         }
         Ok(())
-    }
-
-    /// A run has its own keys, so its jobs would all look like leftovers, and its callbacks would receive these jobs.
-    fn bypass_run(&mut self, group: Arc<str>, schedule: Arc<str>) {
-        // A callback that precedes the submission's own members asks for the run's results.
-        let reads_run =
-            self.list.first_callbacks.get(&group).is_some_and(|first| {
-                self.list.versions[..*first].iter().all(|earlier| !earlier.groups.contains(&group))
-            });
-        if !reads_run {
-            self.new_batches.insert(group.clone());
-            self.bypassed_runs.insert(group, schedule);
-        }
     }
 
     /// Only its groups identify a file, so these jobs can also belong to another file, and must not be removed.

@@ -51,14 +51,10 @@ impl KeyedPlan {
         // A submission has warned before it changed anything.
         if self.list.purpose == Purpose::DryRun {
             notes.extend(self.takeover().map(|takeover| takeover.warning));
+            notes.extend(self.repair_warning());
         }
         notes.extend(self.leftover_notes(source));
-        for (group, schedule) in &self.bypassed_runs {
-            notes.push(format!(
-                "starting a new batch in group `{group}`, because the current one belongs to a run of schedule \
-                 `{schedule}`; to repair that run and release its callbacks, use `raftq schedule backfill`"
-            ));
-        }
+        notes.extend(self.run_notes());
         notes.iter().for_each(|note| context.output.note(note));
     }
 
