@@ -229,8 +229,19 @@ function waitLines(job, why) {
   if (why.wait_reasons.length === 0) return why.explanation.slice(0, 1).map(capitalize);
   return why.wait_reasons
     .filter(({ code }) => !SHOWN_ELSEWHERE.includes(code))
-    .map((reason) => [describeWaitReason(reason, job)].flat())
+    .map((reason) => [describeWaitReason(reason, job), holdersLink(reason)].flat())
     .map(([first, ...rest]) => [typeof first === "string" ? sentence(capitalize(first)) : first, rest]);
+}
+
+/**
+ * Links to the running jobs of a full limit group.
+ * @param {WaitReason} reason
+ * @returns {Content[]}
+ */
+function holdersLink({ code, limit, max }) {
+  if (code !== "limit_full" || !max) return [];
+  const query = { state: "running", q: `limits = ${JSON.stringify(limit)}` };
+  return [" ", h("a", { href: href("jobs", query) }, "Show the jobs that hold it")];
 }
 
 /** @param {Resources} resources */

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, bash,
+    Cluster, Session, bash,
     views::{assert_view, on_terminal, piped},
 };
 
@@ -45,6 +45,17 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
     assert!(fields.contains("status\tburied\n"), "{fields}");
     assert!(!fields.contains("wait_reasons"), "{fields}");
     assert_eq!(bash(&cluster, "raftq groups nihgt").code, 1);
+}
+
+#[test]
+fn show_limit_on_terminal_names_its_holder() {
+    let cluster = Cluster::of_one();
+    piped(&cluster, "submit --limit db:1 -- sleep 600");
+    piped(&cluster, "submit --limit db:1 -- sleep 600");
+    Session::new(&cluster, "default").wait_status(1, "running");
+
+    assert_view(&cluster, "limit show db", &["db 1 1 unlimited full\n", "Held by job 1\n"]);
+    assert!(!piped(&cluster, "limit show db").contains("Held"));
 }
 
 #[test]

@@ -237,6 +237,16 @@ def test_list_waiting_jobs_shows_reason_or_position(page: Page, node: Node) -> N
     page.see(row(third), "3 jobs ahead, starts in about 24 min")
 
 
+def test_full_limit_links_to_its_holder(page: Page, node: Node) -> None:
+    holder, other = node.submit_all([{"sleep": 3600, "limits": ["db:1"]}, {"sleep": 3600}])
+    node.wait_for("running", holder, other)
+    waiting = node.submit(sleep=0, limits=["db"])
+
+    page.open(f"jobs/{waiting}")
+    page.click(".panel .callout a", "Show the jobs that hold it")
+    page.see_jobs(holder)
+
+
 def test_list_long_error_and_id_are_not_cut_off(page: Page, node: Node) -> None:
     job = node.submit_failure("smtp: connect to mail.example.org:587: connection refused after 3 attempts", 75)
     page.open("jobs?state=failed")

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use raftq_api::{
-    EditLimitRequest, LimitGroupView, Rate,
-    endpoints::{ListLimits, SetLimit, ShowLimit},
+    EditLimitRequest, JobStatus, LimitGroupView, Rate,
+    endpoints::{JobListQuery, ListLimits, SetLimit, ShowLimit},
+    full::Field,
 };
 
 use crate::{
@@ -12,8 +13,13 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
     parse::units,
-    requests::lookup::{self, NameKind},
+    requests::{
+        job_json::JobJson,
+        lookup::{self, NameKind},
+    },
 };
+
+const HOLDERS_SHOWN_MAX: usize = 10;
 
 /// The form without a verb, to which each [`LimitVerb`] is reduced.
 #[derive(Debug, Default, clap::Args)]
@@ -150,7 +156,8 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
         change.rate = Some(None);
     }
 
-    let mut group = if change == EditLimitRequest::default() {
+    let only_shows = change == EditLimitRequest::default();
+    let mut group = if only_shows {
         context.request(ShowLimit(name.clone())).send_decoded().await?
     } else {
         let request = context.request(SetLimit(name.clone())).body(&change);
@@ -158,7 +165,10 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
     };
 
     if context.output.is_terminal() {
-        context.output.raw(render(&[group.typed], context.output.render_context()).as_bytes())?;
+        context.output.raw(render(std::slice::from_ref(&group.typed), context.output.render_context()).as_bytes())?;
+        if only_shows && let Some(holders) = describe_holders(context, &group.typed).await {
+            context.output.line(&format!("\n{holders}"))?;
+        }
         return Ok(ExitKind::Ok);
     }
     if let Some(until) = group.blocked_until.filter(|_| !context.output.is_json()) {
@@ -166,6 +176,27 @@ pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
     }
     context.output.document(&group.raw)?;
     Ok(ExitKind::Ok)
+}
+
+/// Names the running jobs that the user can see. A token may read limits but no jobs, so a failure omits the line.
+async fn describe_holders(context: &CliContext, group: &LimitGroupView) -> Option<String> {
+    let running = Some(group.running as usize).filter(|count| *count > 0)?;
+    let query = JobListQuery {
+        status: Some(JobStatus::join(&JobStatus::LEASED)),
+        filter: Some(format!("limits = {}", serde_json::Value::from(&*group.name))),
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(HOLDERS_SHOWN_MAX),
+        ..JobListQuery::default()
+    };
+    let holders = context.read_job_page::<JobJson>(&query).await.ok()?.jobs;
+
+    let ids = holders.iter().map(|job| job.id().to_string()).collect::<Vec<_>>().join(", ");
+    match (holders.len(), running.saturating_sub(holders.len())) {
+        (0, _) => None,
+        (1, 0) => Some(format!("Held by job {ids}")),
+        (_, 0) => Some(format!("Held by jobs {ids}")),
+        (_, more) => Some(format!("Held by jobs {ids} and {more} more")),
+    }
 }
 
 async fn list(context: &CliContext) -> CliResult {
