@@ -15,7 +15,8 @@ from .processes import WAIT_SECONDS, run_process, temporary_directory, wait_unti
 
 QUEUE = "load"
 # The comparison of rows and RocksDB's flushes run on timers. Their share would depend on how slowly the node runs.
-TIMER_FUNCTIONS = ("::hash_range [", "::BGThread(")
+# So would that of the supervisor, which restarts endlessly under Valgrind, and scans the machine's processes each time.
+TIMER_FUNCTIONS = ("::hash_range [", "::BGThread(", "::reap_supervisor [")
 
 
 @dataclass
