@@ -126,6 +126,50 @@ fn signal_full_mailbox_is_accepted_only_while_awaited() {
     assert!(replica.job(id).continued_as().is_some());
 }
 
+#[test]
+fn rename_wait_moves_its_signal_only_while_unread() {
+    for (read, expected) in [
+        (vec![], [StepStatus::Canceled, StepStatus::Success]),
+        (vec!["old".into()], [StepStatus::Success, StepStatus::Waiting]),
+    ] {
+        let mut replica = Replica::new();
+        let id = replica.begin_with_outcomes(entity_spec());
+        replica.accept(signal(id, "add", "1", None));
+        replica.call(id, Record(wait_for("old", "add", None)));
+
+        let receipt = Receipt { read, withdrawn: vec!["old".into()], ..Receipt::default() };
+        replica.call(id, with_receipt(Record(wait_for("new", "add", None)), receipt));
+
+        assert_eq!(replica.statuses(id), expected);
+    }
+}
+
+#[test]
+fn reopen_withdrawn_wait_in_full_history_needs_no_room() {
+    let mut replica = Replica::new();
+    replica.checks_every_entry = false;
+    let id = replica.begin_with_outcomes(entity_spec());
+    let wait = |name| Record(wait_for(name, "add", None));
+    replica.call(id, wait("withdrawn"));
+    let receipt = Receipt { withdrawn: vec!["withdrawn".into()], ..Receipt::default() };
+    replica.call(id, with_receipt(wait("renamed"), receipt));
+    fill_history(&mut replica, id);
+
+    assert!(replica.try_call(id, wait("unrelated")).is_err());
+    assert_eq!(replica.try_call(id, wait("withdrawn")), Ok(()));
+}
+
+/// Records ever smaller steps, until even the smallest is rejected.
+fn fill_history(replica: &mut Replica, id: JobId) {
+    let mut names = (0..u32::MAX).map(|number| number.to_string());
+    let mut bytes = limits::STEP_VALUE_BYTES_MAX;
+    while bytes > 0 {
+        let value = "1".repeat(bytes);
+        names.find(|name| replica.try_call(id, Record(run(name, &value))).is_err()).expect("a full history");
+        bytes /= 2;
+    }
+}
+
 fn entity_spec() -> Spec {
     let mut spec = Spec { unique: Some(KEY.into()), ..spec() };
     spec.policy.retries = 0;
