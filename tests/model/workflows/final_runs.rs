@@ -9,13 +9,13 @@ use raftq_types::{
     fail_reason,
     ids::JobId,
     job::{LEASE_MS_DEFAULT, Spec, Status},
-    workflow::{AnnouncedStep, NewSteps, RunReport, StepStatus, StepType},
+    workflow::{AnnouncedStep, NewSteps, Receipt, RunReport, StepStatus, StepType},
 };
 
 use crate::harness::{
     log::{cancel, claim, spec},
     replica::Replica,
-    workflows::{all, child, fail, fail_step, run, sleep, succeed, with_report},
+    workflows::{all, child, fail, fail_step, run, sleep, succeed, with_receipt, with_report},
 };
 
 fn with_retries(retries: u32) -> Spec {
@@ -214,6 +214,27 @@ fn cancel_running_workflow_compensates_after_its_run_unless_forced() {
     replica.call(id, ask_to_compensate());
     replica.call(id, interrupt());
     assert_eq!(replica.status(id), Status::Canceled);
+}
+
+#[test]
+fn suspend_without_having_received_the_cancellation_stops_the_new_children() {
+    for (canceled, child_status) in [(true, Status::Queued), (false, Status::Canceled)] {
+        let mut replica = Replica::new();
+        let id = replica.begin_with_outcomes(spec());
+        replica.call(id, ask_to_compensate());
+        replica.call(id, Suspend(sleep("nap", 9_000)));
+        replica.accept(cancel(id.0, CancelHow::Waiting));
+        replica.resume_with_outcomes(id);
+        replica.call(id, reaching(1, fail_step("nap", StepType::Sleep)));
+
+        let known_change = replica.job(id).step_state().map(|state| state.changes);
+        let report = RunReport { known_change, ..RunReport::default() };
+        let suspend = with_report(Suspend(all("ship", vec![child()])), report);
+        replica.call(id, with_receipt(suspend, Receipt { canceled, ..Receipt::default() }));
+
+        assert_eq!(final_run(&replica, id).is_none(), canceled);
+        assert_eq!(replica.status(replica.child_ids(id)[0]), child_status);
+    }
 }
 
 #[test]

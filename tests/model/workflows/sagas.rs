@@ -113,6 +113,22 @@ fn fail_compensation_survives_retention_and_a_plain_cancel() {
 }
 
 #[test]
+fn bury_compensation_is_a_visible_failure_since_level_14() {
+    for (level, status) in [(FeatureLevel(13), Status::Canceled), (FeatureLevel::NEWEST, Status::Buried)] {
+        let mut replica = Replica::at(level);
+        let id = replica.begin_with_outcomes(spec());
+        let report = RunReport { compensates_on_cancel: true, ..RunReport::default() };
+        replica.call(id, with_report(Suspend(run("charge", "1")), report));
+        replica.accept(cancel(id.0, CancelHow::Waiting));
+        replica.resume_with_outcomes(id);
+
+        replica.call(id, LeaseAction::Bury { reason: None });
+
+        assert_eq!(replica.status(id), status);
+    }
+}
+
+#[test]
 fn fail_child_belongs_to_the_parent_unless_its_compensation_has_failed() {
     for is_released in [true, false] {
         let mut replica = Replica::new();
