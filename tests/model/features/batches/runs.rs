@@ -227,6 +227,50 @@ fn resubmit_callback_from_run_replaces_only_that_of_its_own_slot() {
 }
 
 #[test]
+fn resubmit_callback_from_outside_spares_only_that_of_an_earlier_batch_without_failures() {
+    let load = Spec { unique: Some(format!("command-{:032x}", 1).into()), ..callback(Status::Success) };
+    for (starts_batch, has_failure, expected) in [
+        (false, false, Status::Canceled),
+        (false, true, Status::Canceled),
+        (true, false, Status::Blocked),
+        (true, true, Status::Canceled),
+    ] {
+        let mut replica = Replica::new();
+        let run = start_run(&mut replica, "nightly");
+        let work = replica.submit(from(run, in_group(GROUP)));
+        let [of_run] = resubmit(&mut replica, [from(run, load.clone())]);
+        if has_failure {
+            replica.run_to_failure(work);
+        }
+        if starts_batch {
+            replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
+        }
+
+        resubmit(&mut replica, [member(), load.clone()]);
+
+        assert_eq!(replica.status(of_run), expected, "new batch: {starts_batch}, failure: {has_failure}");
+    }
+}
+
+#[test]
+fn resubmit_failed_key_from_run_repairs_only_its_own_batch() {
+    let row = Spec { unique: Some("row".into()), ..member() };
+    for (is_same_run, expected) in [(true, 0), (false, 1)] {
+        let mut replica = Replica::new();
+        let other_run = start_run_at(&mut replica, "nightly", WallMs(1));
+        replica.submit(from(other_run, member()));
+        let run = start_run_at(&mut replica, "nightly", WallMs(2));
+        let failed = replica.submit(from(run, row.clone()));
+        replica.run_to_failure(failed);
+
+        replica.submit(from(if is_same_run { run } else { other_run }, row.clone()));
+
+        let summary = replica.state.schedule_run(&replica.rows, run).expect("the run is recorded");
+        assert_eq!(summary.batches.failed, expected, "same run: {is_same_run}");
+    }
+}
+
+#[test]
 fn fail_job_two_levels_below_a_run_fails_it_and_its_backfill() {
     for (level, outcome) in [(FeatureLevel(14), JobState::Succeeded), (FeatureLevel::NEWEST, JobState::Failed)] {
         let mut replica = Replica::at(level);
