@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftq_core::query::waiters::Waiters;
 use raftq_types::{
     command::{CancelHow, Claim, Command, LeaseAction},
     ids::JobId,
@@ -34,6 +35,23 @@ fn fail_grandchild_runs_error_callback_and_dependency_without_status() {
         assert_eq!(replica.status(plain), Status::Queued);
         assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Canceled, Status::Queued]);
     }
+}
+
+#[test]
+fn waiters_of_descendant_omit_the_ancestor_whose_next_op_awaits_the_group() {
+    let mut replica = Replica::new();
+    // Without an earlier member, the second op would have nothing to wait for.
+    replica.submit(member());
+    let mut two_ops = member();
+    two_ops.ops.extend(callback(Status::Success).ops);
+    let parent = replica.submit(two_ops);
+    let on_success = replica.submit(callback(Status::Success));
+    replica.start(parent);
+    let child = replica.submit(Spec { origin: Some(Origin::RunningJob(parent)), ..member() });
+
+    let waiters: Vec<JobId> = Waiters::default().visit_groups_of(&replica.state, child).collect();
+
+    assert_eq!(waiters, [on_success]);
 }
 
 #[test]

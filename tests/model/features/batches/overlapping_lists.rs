@@ -45,6 +45,20 @@ fn resubmit_unchanged_list_keeps_its_callback_and_stays_out_of_the_next_list() {
 }
 
 #[test]
+fn submit_member_callback_after_repair_leaves_the_batch_whole() {
+    let mut replica = Replica::new();
+    let [failed, succeeded] = [row(1), row(2)].map(|spec| replica.submit(spec));
+    replica.run_to_failure(failed);
+    replica.run_to_success(succeeded);
+    replica.submit_callbacks();
+    let repair = replica.submit(row(1));
+
+    replica.submit(Spec { groups: member().groups, ..callback(Status::Success) });
+
+    assert_eq!(replica.results(None), [succeeded, repair]);
+}
+
+#[test]
 fn repair_twice_before_new_row_leaves_no_failure_in_the_new_batch() {
     let mut replica = Replica::new();
     let original = replica.submit(row(1));

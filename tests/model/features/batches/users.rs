@@ -59,6 +59,20 @@ fn submit_callback_without_members_waits_for_hidden_members_and_ends_nothing() {
 }
 
 #[test]
+fn deliver_outcome_to_callback_ends_batch_only_if_its_user_may_change_it() {
+    for (role, may_change) in [(Role::Submit, false), (Role::Operate, true)] {
+        let (mut replica, ann, bob) = two_users(role, "*");
+        let failed = submit(&mut replica, &ann, member());
+        submit(&mut replica, &bob, callback(Status::Error));
+        replica.run_to_failure(failed);
+
+        submit(&mut replica, &ann, member());
+
+        assert_eq!(replica.counts().errors, u64::from(!may_change), "{role:?}");
+    }
+}
+
+#[test]
 fn start_batch_as_another_user_keeps_own_batch_at_any_age() {
     for idle_ms in [0, GROUP_IDLE_MS] {
         let (mut replica, ann, bob) = two_users(Role::Submit, "*");
