@@ -3,6 +3,7 @@
 use raftq_types::{
     applied::CommandResponse,
     command::Command,
+    feature_level::FeatureLevel,
     job::{JobRef, Spec, Status},
     refusal::StateCause,
 };
@@ -28,6 +29,23 @@ fn retry_replaced_row_is_rejected() {
 
     let response = replica.run(Command::Kick { ids: vec![old] });
     assert_eq!(response, CommandResponse::Jobs(vec![Err(StateCause::Replaced { id: new }.into())]));
+    assert_eq!(replica.status(old), Status::Canceled);
+}
+
+#[test]
+fn retry_replaced_job_at_level_10_is_rejected() {
+    let merge = || Spec { unique: Some("merge".into()), ..after(JobRef::Back(1)) };
+    let mut replica = Replica::at(FeatureLevel(10));
+    let [_, old] = resubmit(&mut replica, [spec(), merge()]);
+    // A live successor would still hold the key, which is another reason to reject the retry.
+    for id in resubmit(&mut replica, [spec(), merge()]) {
+        replica.run_to_success(id);
+    }
+
+    let response = replica.run(Command::Kick { ids: vec![old] });
+
+    let CommandResponse::Jobs(results) = response else { panic!("expected the results of jobs: {response:?}") };
+    assert!(matches!(&results[0], Err(refusal) if refusal.code() == "conflict"), "{results:?}");
     assert_eq!(replica.status(old), Status::Canceled);
 }
 

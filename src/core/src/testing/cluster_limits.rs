@@ -288,6 +288,20 @@ fn implicit_limit_groups_are_evicted_at_limit_before_level_11() {
     assert_eq!(limit_groups(&filled), ["c0", "c2", "night", "set"], "the job has its limit again");
 }
 
+#[test]
+fn last_limit_group_that_fits_evicts_nothing_before_level_11() {
+    let mut filled = BulkReplica::default();
+    filled.state.set_level(FeatureLevel(10));
+    let ceiling = |number: usize| Command::Limit { name: number.to_string().into(), max: Some(1) };
+    filled.apply((2..limits::LIMIT_GROUPS_MAX).map(|number| request(None, ceiling(number))).collect());
+    assert_eq!(filled.submit(0..1, |_| spec("limits=unused:1")), []);
+    filled.run(Command::Delete { ids: vec![JobId(1)] });
+
+    assert_eq!(filled.submit(0..1, |_| spec("limits=last:1")), []);
+
+    assert_eq!(limit_groups(&filled).len(), limits::LIMIT_GROUPS_MAX);
+}
+
 /// Otherwise thousands of clients that each create a group would stall the state machine.
 #[test]
 fn eviction_searches_per_entry_are_bounded_before_level_11() {

@@ -1,6 +1,6 @@
-//! Groups of feature level 11 become batches.
+//! Groups of feature level 11 become batches, and count their members alike at every level.
 
-use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status};
+use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status, limits::GROUP_IDLE_MS};
 
 use crate::harness::{
     batches::{member, success_with},
@@ -52,4 +52,23 @@ fn upgrade_with_finished_group_keeps_its_outcome() {
 
     replica.submit(member());
     assert_eq!(replica.counts().errors, 0);
+}
+
+#[test]
+fn submit_to_idle_group_forgets_its_failures_at_every_level_unless_a_member_is_live() {
+    for level in (GROUP_TOTALS_LEVEL.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
+        for has_live_member in [false, true] {
+            let mut replica = Replica::at(level);
+            let [failed, other] = [(); 2].map(|()| replica.submit(member()));
+            replica.run_to_failure(failed);
+            if !has_live_member {
+                replica.run_to_success(other);
+            }
+            replica.advance(GROUP_IDLE_MS);
+
+            replica.submit(member());
+
+            assert_eq!(replica.counts().errors, u64::from(has_live_member), "{level:?}");
+        }
+    }
 }
