@@ -1,6 +1,11 @@
 //! Backlogged tenants of equal priority get equal turns at everything that they compete for.
 
-use raftq_types::{feature_level::FeatureLevel, ids::Priority, job::Spec, resources::GPU};
+use raftq_types::{
+    feature_level::FeatureLevel,
+    ids::Priority,
+    job::{Spec, Status},
+    resources::GPU,
+};
 use rand::{RngExt, SeedableRng, rngs::StdRng, seq::SliceRandom};
 
 use crate::harness::{
@@ -176,6 +181,22 @@ fn queue_position_behind_many_tenants_reaches_the_maximum() {
     let position = |at: usize| cluster.replica.state.queue_position(cluster.replica.job(jobs[at].id)).to_string();
     assert_eq!(position(700), "700 jobs of its queue go first");
     assert_eq!(position(1_050), "more than 1000 jobs of its queue go first");
+}
+
+#[test]
+fn queue_position_skips_jobs_that_cannot_run() {
+    let task = || Task::new("lab", 1);
+    for (earlier, position) in [(task(), 1), (task().limit("closed"), 0), (task().cores(8), 0)] {
+        let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["lab"], 1).cores(2)]);
+        cluster.register(0);
+        cluster.define_limit("closed", "0");
+
+        let [earlier, job] = [earlier, task()].map(|task| cluster.replica.submit(task.spec));
+
+        let replica = &cluster.replica;
+        assert_eq!(replica.status(earlier), Status::Queued);
+        assert_eq!(replica.state.queue_position(replica.job(job)).count, position);
+    }
 }
 
 /// A round can be incomplete at each end of the measured time, so the counts can differ by two.

@@ -104,6 +104,20 @@ fn claim_largest_first_during_reservation_still_grants_earlier_job() {
 }
 
 #[test]
+fn forecast_has_jobs_until_the_expected_claims_take_them_all() {
+    let mut replica = Replica::new();
+    replica.submit_all([spec(), spec()]);
+    let mut forecast = replica.state.forecast();
+
+    for _ in 0..2 {
+        assert!(forecast.has_jobs("default"));
+        assert_eq!(forecast.expect(&Claim { max: 1, ..claim(true) }), 1);
+    }
+
+    assert!(!forecast.has_jobs("default"));
+}
+
+#[test]
 fn claim_without_named_resources_never_gets_job_that_needs_them() {
     let mut replica = Replica::new();
     replica.submit(Spec { resources: [(GPU.into(), 500)].into(), ..spec() });
