@@ -134,6 +134,25 @@ fn finish_with_any_budget_grants_the_same_priority() {
 }
 
 #[test]
+fn claim_during_postponed_wakeups_waits_only_if_they_outrank_its_job() {
+    for (priority, is_granted) in [(4, true), (5, true), (6, false)] {
+        let mut leader = TestLeader::default();
+        leader.submit(&["queue=root"]);
+        leader.submit(&[&format!("priority={priority}")]);
+        leader.submit(&["queue=other depends=0:1:success"; 30]);
+        leader.submit(&["priority=5 depends=0:1:success"]);
+        leader.claim("queues=root");
+        leader.replica.state.entry_rows = Some(1);
+
+        let response = leader.apply_once(leader.calls(&[ROOT], &succeed(None), Some(claim("max=1"))));
+
+        let CommandResponse::Leases { claimed, .. } = response else { panic!("expected results") };
+        assert!(leader.count(Status::Blocked) > 0, "the budget postpones wakeups");
+        assert_eq!(claimed.first().is_some_and(Result::is_ok), is_granted, "priority {priority}");
+    }
+}
+
+#[test]
 fn bulk_changes_with_any_budget_leave_the_same_jobs() {
     assert_same_with_any_budget(|leader, random| {
         let all = live_ids(leader);
