@@ -64,3 +64,25 @@ pub fn is_running() -> bool {
 pub fn is_spent() -> bool {
     METER.get().is_some_and(|meter| meter.spent >= BUDGET)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::panic::catch_unwind;
+
+    use super::*;
+
+    #[test]
+    fn charge_up_to_the_limit_completes_the_read() {
+        let ((), spent) = measure(ROW, || charge(ROW));
+
+        assert_eq!(spent, ROW);
+    }
+
+    #[test]
+    fn charge_beyond_the_limit_unwinds_and_stops_the_meter() {
+        let payload = catch_unwind(|| measure(ROW, || charge(ROW + 1))).expect_err("the reader is aborted");
+
+        assert!(payload.is::<LimitExceeded>());
+        assert!(!is_running());
+    }
+}
