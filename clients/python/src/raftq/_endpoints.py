@@ -100,7 +100,7 @@ def _submitted(result: Fields) -> Submitted:
 
 def _log_warnings(response: Fields) -> None:
     for warning in response.get("warnings", ()):
-        _warn_once(warning)
+        warn_once(warning)
     for job_id in response.get("failed_holders", ()):
         _warn_of_failed_holder(job_id, time.monotonic() // HOLDER_WARNING_PERIOD_S)
 
@@ -116,7 +116,7 @@ def _warn_of_failed_holder(job_id: int, _period: float) -> None:
 
 
 @functools.lru_cache(WARNINGS_REMEMBERED)
-def _warn_once(warning: str) -> None:
+def warn_once(warning: str) -> None:
     logger.warning("%s", warning)
 
 

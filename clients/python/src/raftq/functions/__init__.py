@@ -155,7 +155,7 @@ class Function(Generic[P, T]):
         self._check(args, kwargs)
         spec = self._spec(kind_of(self.name), args, kwargs)
         if self.options.get("unique_call") or self.options.get("on_conflict"):
-            spec.setdefault("unique", function_options.key_of(self._signature, spec["args"]))
+            function_options.add_derived_key(spec, self._signature, spec["args"])
         return cast("Spec", spec)
 
     def with_args(self, *args: P.args, **kwargs: P.kwargs) -> ChildCall[T]:
@@ -193,8 +193,7 @@ class Function(Generic[P, T]):
         self._check(args, kwargs)
         spec = {**self._job_options(), "args": plain_kind.payload_of(self._values, self._signature, args, kwargs)}
         if self.options.get("unique_call") or self.options.get("on_conflict"):
-            call = {"function": spec["kind"], "args": [spec["args"]], "kwargs": {}}
-            spec.setdefault("unique", function_options.key_of(None, call))
+            function_options.add_derived_key(spec, None, {"function": spec["kind"], "args": [spec["args"]], "kwargs": {}})
         return spec
 
     def _overrides(self, name: str) -> bool:

@@ -18,6 +18,7 @@ from ..spec import CallKey as CallKey  # noqa: PLC0414  Releases exported it fro
 from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
+from ._warnings import check_derived_key
 from .naming import job_name
 
 #: These options are not sent as job fields.
@@ -71,6 +72,13 @@ def write(options: Mapping[str, Any], call: Invocation) -> None:
 def retries_failed_call(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
     """Returns whether a call defaults to `retry_failed`. A call that must not run twice is never retried implicitly."""
     return bool(options.get("unique_call")) and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False
+
+
+def add_derived_key(spec: dict[str, Any], signature: inspect.Signature | None, call: Invocation) -> None:
+    """Gives a spec the key of its call, unless it has a written key."""
+    if "unique" not in spec:
+        spec["unique"] = key_of(signature, call)
+        check_derived_key(call, spec.get("tenant"))
 
 
 def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:
