@@ -54,7 +54,8 @@ class BulkResult(NamedTuple):
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
     body = to_json(serialize_spec(spec))
-    return Request("POST", "/v1/jobs", body, _only_result, headers=parent_header())
+    read = _only_unrepeatable_result if spec.get("rerun_on_loss") is False else _only_result
+    return Request("POST", "/v1/jobs", body, read, headers=parent_header())
 
 
 def submit_encoded(jobs: list[bytes], key: str) -> Request[list[Submitted | ApiError]]:
@@ -74,15 +75,41 @@ def submit_all(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Reques
 
 def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Request[list[Submitted | ApiError]]:
     # Encode each spec immediately, because a generator may mutate the same object for its next item.
-    jobs = b",".join([to_json(serialize_spec(spec)) for spec in specs])
+    jobs: list[bytes] = []
+    unrepeatable_positions = []
+    for spec in specs:
+        if spec.get("rerun_on_loss") is False:
+            unrepeatable_positions.append(len(jobs))
+        jobs.append(to_json(serialize_spec(spec)))
+
+    def read(response: Fields) -> list[Submitted | ApiError]:
+        for position in unrepeatable_positions:
+            _warn_if_retried(response["results"][position])
+        return _results(response)
+
     # Omit `once` unless it is set, because older nodes reject the field.
-    body = b'{"jobs":[%b],"atomic":%b%b}' % (jobs, to_json(atomic), b',"once":true' if once else b"")
-    return Request("POST", "/v1/jobs", body, _results, headers=parent_header())
+    body = b'{"jobs":[%b],"atomic":%b%b}' % (b",".join(jobs), to_json(atomic), b',"once":true' if once else b"")
+    return Request("POST", "/v1/jobs", body, read, headers=parent_header())
 
 
 def _only_result(response: Fields) -> Submitted:
     _log_warnings(response)
     return _submitted(response["results"][0])
+
+
+def _only_unrepeatable_result(response: Fields) -> Submitted:
+    _warn_if_retried(response["results"][0])
+    return _only_result(response)
+
+
+def _warn_if_retried(result: Fields) -> None:
+    """Checks the result for a job that must not run twice."""
+    if result.get("outcome") == "retried":
+        logger.warning(
+            "job %s runs again despite rerun_on_loss=False: it had failed, and this submission has retried it; "
+            "to leave such a job failed, submit it with on_conflict='keep'",
+            result["id"],
+        )
 
 
 def _results(response: Fields) -> list[Submitted | ApiError]:
