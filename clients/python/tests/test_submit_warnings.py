@@ -56,3 +56,17 @@ def test_retry_of_job_that_must_not_run_twice_warns_each_time(
 
     assert caplog.text.count("runs again") == count
     assert caplog.text.count("job 7 runs again") == count
+
+
+@pytest.mark.parametrize(
+    ("limits", "count"), [(["customer-1:2"], 1), (["partner", "customer-1:2"], 0), (["partner:5/s"], 0), ([], 0)]
+)
+def test_limits_that_drop_a_declared_limit_warn_once(
+    client: raftq.Client, caplog: pytest.LogCaptureFixture, limits: list[str], count: int
+) -> None:
+    sync = client.task("sync", limits=["partner:5/s"])(lambda: None)
+
+    assert sync.using(limits=limits).spec()["limits"] == limits
+    sync.using(limits=["partner", "other"]).using(limits=limits)
+
+    assert caplog.text.count("drops a limit of sync") == count

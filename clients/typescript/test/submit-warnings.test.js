@@ -46,6 +46,19 @@ test("submit_that_retries_a_job_that_must_not_run_twice_warns_each_time", async 
   assert.deepEqual(codes, ["unrepeatable_retried", "unrepeatable_retried"]);
 });
 
+test("submit_with_limits_that_drop_a_declared_limit_warns_once", async (t) => {
+  const warn = t.mock.method(process, "emitWarning", () => undefined);
+  const submitter = new Submitter(new Api({ send: async () => ({ results: [{ ok: true, id: 7 }] }) }, 60_000));
+  const sync = defineJob("sync", { limits: ["partner:5/s"] });
+
+  for (const limits of [[], ["partner", "customer-1:2"]]) await submitter.submit(sync.with(null, { limits }), {});
+  assert.equal(warn.mock.callCount(), 0);
+
+  for (const limits of [["customer-1:2"], ["customer-2:2"]]) await submitter.submit(sync.with(null, { limits }), {});
+  const codes = warn.mock.calls.map((call) => call.arguments[1].code);
+  assert.deepEqual(codes, ["limit_dropped"]);
+});
+
 test("encode_negative_delay_makes_the_job_due_at_once", () => {
   const draft = createDraft(defineJob("remind").with(null, { delayMs: -5 }));
   assert.equal(JSON.parse(encodeDraft(draft)).delay_ms, 0);

@@ -125,6 +125,7 @@ export class Submitter {
   #createDraft(request: JobRequest): JobDraft {
     const draft = createDraft(request);
     this.#warnings.checkBackoff(draft);
+    if (request.options.limits) this.#warnings.checkLimits(draft, request.definition.defaults.limits);
     return draft;
   }
 

@@ -24,6 +24,14 @@ export class SubmitWarnings {
     }
   }
 
+  /** An empty list is an explicit request for no limits, whereas other lists are often meant as additions. */
+  checkLimits({ kind, limits }: JobDraft, declared: readonly string[] | undefined): void {
+    const names = limitNames(limits);
+    if (names.length === 0 || limitNames(declared).every((name) => names.includes(name))) return;
+    const problem = `drops a limit of '${kind}', because its limits replace ${JSON.stringify(declared)}`;
+    this.#emit("limit_dropped", kind, `a submission ${problem}; repeat those entries in the list to keep them`);
+  }
+
   /** This is no error, because middleware can encode the payload, and the worker can have another schema. */
   async checkDecodedPayload({ kind, payload }: JobDraft, schema: PayloadSchema<unknown, unknown>): Promise<void> {
     try {
@@ -63,4 +71,9 @@ export class SubmitWarnings {
     this.#emitted.add(key);
     process.emitWarning(message, { type: "RaftqWarning", code });
   }
+}
+
+/** Returns `smtp` for both `smtp` and `smtp:5/s`. The cluster explains what is malformed. */
+function limitNames(entries: unknown): string[] {
+  return Array.isArray(entries) ? entries.map((entry) => String(entry).replace(/:[^:]*$/, "")) : [];
 }

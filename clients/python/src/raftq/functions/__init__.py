@@ -38,6 +38,7 @@ from . import options as function_options
 from . import plain_kind
 from ._legacy import UniqueCallSubmitter
 from ._older_workers import OlderWorkerCheck
+from ._warnings import check_limits
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
 from .redefinition import Definition
@@ -109,6 +110,7 @@ class Function(Generic[P, T]):
         self.client = client
         self.body = body
         self._values: FunctionValues = origin[0]._values if origin else FunctionValues(body, client.functions.plain)  # noqa: SLF001
+        self._declared: Mapping[str, Any] = origin[0]._declared if origin else self.options  # noqa: SLF001
 
         if "kind" in self.options:
             plain_kind.validate(self.options, self._signature)
@@ -228,6 +230,7 @@ class Function(Generic[P, T]):
         for name in ("retry_on", "kind", "compensate_on_cancel", *(plain_kind.PER_CALL if "kind" in self.options else ())):
             if name in options:
                 raise TypeError(f"cannot set {name} for one call: declare it in the decorator, as in @client.task({name}=...)")
+        check_limits(self.name, self._declared.get("limits"), options.get("limits"))
         return type(self)(self.client, self.name, self.body, {**self.options, **options}, (self, options))
 
     @functools.cached_property
@@ -238,8 +241,7 @@ class Function(Generic[P, T]):
         return None
 
     def _check_name(self) -> None:
-        reason = unimportable_reason(self.name)
-        if reason is not None:
+        if (reason := unimportable_reason(self.name)) is not None:
             raise ValueError(reason)
         if self.client.functions.is_shadowed(self.body):
             raise ValueError(f"cannot submit {self.name}: a later function has the same name and would run instead; rename one")
@@ -529,8 +531,7 @@ class FunctionRegistry:
         args = task.args
         call = args if isinstance(args, dict) and plain_name is None else {}
         name = plain_name or str(call.get("function"))
-        function = self._known.get(name)
-        if function is None:
+        if (function := self._known.get(name)) is None:
             return self._defer_unknown(task, name)
 
         # A workflow that has started can resume at any time.

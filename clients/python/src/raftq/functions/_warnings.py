@@ -17,6 +17,21 @@ def check_derived_key(call: Mapping[str, Any], tenant: object) -> None:
         )
 
 
+def check_limits(function: str, declared: Any, overriding: Any) -> None:
+    """An empty list is an explicit request for no limits, whereas other lists are often meant as additions."""
+    names = _limit_names(overriding)
+    if names and not _limit_names(declared) <= names:
+        warn_once(
+            f"using(limits=...) drops a limit of {function}, because the list replaces {declared}; "
+            "repeat those entries in the list to keep them"
+        )
+
+
+def _limit_names(entries: Any) -> set[str]:
+    """Returns `smtp` for both `smtp` and `smtp:5/s`. The cluster explains what is malformed."""
+    return {str(entry).rsplit(":", 1)[0] for entry in entries} if isinstance(entries, (list, tuple)) else set()
+
+
 def _contains(data: Any, name: str) -> bool:
     """Searches JSON data. A tenant's name is often a customer's numeric ID."""
     if isinstance(data, dict):
