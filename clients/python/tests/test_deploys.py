@@ -67,6 +67,7 @@ def test_deploy_after_a_failed_import_prunes_only_with_force(run: Run, client: r
     for arguments, action in ((["store"], "obsolete"), (["empty", "--force"], "remove")):
         output, errors = run("-m", "raftq", "deploy", *arguments, "--app", "partial", "--prune").communicate(timeout=60)
         assert output.split() == [action, "limit", "partial"], errors
+        assert ("no longer limited: partial" in errors) == (action == "remove")
 
 
 def test_deploy_with_only_limits_prunes(client: raftq.Client) -> None:

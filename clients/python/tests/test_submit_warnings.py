@@ -70,3 +70,15 @@ def test_limits_that_drop_a_declared_limit_warn_once(
     sync.using(limits=["partner", "other"]).using(limits=limits)
 
     assert caplog.text.count("drops a limit of sync") == count
+
+
+@pytest.mark.parametrize("dry_run", [False, True])
+def test_deploy_that_removes_a_limit_warns(mock: Mock, caplog: pytest.LogCaptureFixture, dry_run: bool) -> None:
+    changes = [("schedule", "report", "remove"), ("limit", "partner", "remove"), ("limit", "partner-api", "create")]
+    mock.answers = [(200, {"changes": [dict(zip(("type", "name", "action"), change)) for change in changes]})]
+
+    with raftq.Client(mock.address) as client:
+        client.deploy("shop", limits={"partner-api": "5/s"}, prune=True, dry_run=dry_run)
+
+    (message,) = caplog.messages
+    assert message.endswith("no longer limited: partner")

@@ -78,6 +78,12 @@ export async function deploy(
     const message = `the deploy of ${application} prunes nothing, because it declares no schedule and no limit; to prune anyway, set force`;
     process.emitWarning(message, { type: "RaftqWarning", code: "empty_deploy" });
   }
+
+  const removed = changes.filter(({ type, action }) => type === "limit" && action === "remove").map(({ name }) => name);
+  if (removed.length > 0) {
+    const message = `once a deploy removes a limit, the jobs that still name it are no longer limited: ${removed.join(", ")}`;
+    process.emitWarning(message, { type: "RaftqWarning", code: "limit_removed" });
+  }
   return changes;
 }
 

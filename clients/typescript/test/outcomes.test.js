@@ -246,6 +246,7 @@ describe("steps", { concurrency: 4 }, () => {
     const codes = warn.mock.calls.map((call) => call.arguments[1]?.code);
     assert.ok(codes.includes("schedule_removed"));
     assert.ok(codes.includes("empty_deploy"));
+    assert.ok(codes.includes("limit_removed"));
   });
 });
 

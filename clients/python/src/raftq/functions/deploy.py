@@ -65,6 +65,8 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
 
     if reason is not None and any(change.action == "obsolete" for change in changes):
         log.warning("the deploy of %s prunes nothing, because %s; to prune anyway, force it", application, reason)
+    if removed := [change.name for change in changes if change.type == "limit" and change.action == "remove"]:
+        log.warning("once a deploy removes a limit, the jobs that still name it are no longer limited: %s", ", ".join(removed))
     return changes
 
 
