@@ -81,6 +81,20 @@ def test_rejected_schedule_is_not_retried(mock: Mock) -> None:
     assert not schedules.defined
 
 
+def test_forbidden_schedules_share_one_warning(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:
+    mock.answers = [refusal("forbidden", 403)] * 2
+    client = raftq.Client(mock.address)
+    for name in ("report", "cleanup"):
+        client.task(name, cron="@daily")(lambda: None)
+
+    sync_schedules(client, client.functions.schedules, lambda _: True)
+
+    (record,) = caplog.records
+    assert record.levelname == "WARNING"
+    assert "report, cleanup" in record.getMessage()
+    assert "this is expected if" in record.getMessage()
+
+
 def test_periodic_function_with_required_arguments_is_rejected() -> None:
     with pytest.raises(TypeError, match="missing a required argument"):
         raftq.Client().task(cron="@daily")(lambda number: number)

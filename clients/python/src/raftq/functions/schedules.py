@@ -49,17 +49,28 @@ def sync_schedules(
 ) -> None:
     """Creates or updates the schedules, retrying after transient errors. `supports` looks up a capability of the cluster."""
     pause = threading.Event()
+    forbidden: dict[str, list[str]] = {}
     while schedules:
         name, definition = next(iter(schedules.items()))
         try:
             (_define if supports("declarations") else _define_on_older_cluster)(client, name, definition)
-        except (Invalid, TooLarge, Forbidden, Unauthorized) as error:
+        except Forbidden as error:
+            forbidden.setdefault(str(error), []).append(name)
+        except (Invalid, TooLarge, Unauthorized) as error:
             log.error("cannot create or update the schedule for %s: %s", name, error)
         except Error as error:
             log.info("cannot create the schedule for %s, retrying: %s", name, error)
             pause.wait(PAUSE_S)
             continue
         del schedules[name]
+
+    # A worker's token normally lacks the role, and the cluster checks that before it says whether a deploy owns the schedule.
+    for cause, names in forbidden.items():
+        log.warning(
+            "cannot create or update the schedule for %s: %s; this is expected if `raftq-python deploy` manages the schedule",
+            ", ".join(names),
+            cause,
+        )
 
 
 def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
