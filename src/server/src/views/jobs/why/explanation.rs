@@ -1,7 +1,7 @@
 //! Builds the text of `raftq why` for a job: what it waits for, how its last attempt ended, and what to do next.
 
 use raftq_api::{
-    JobDetails, StepStatus, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line,
+    JobDetails, JobId, StepStatus, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line,
     summary_line,
 };
 use raftq_core::rows::{
@@ -22,7 +22,8 @@ use crate::views::jobs::{
 const STEPS_LISTED_MAX: usize = 20;
 
 /// Returns the lines of the explanation. `parts` must include the job's wait reasons, attempts and `reasons` field.
-pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
+/// `successor` is the job that has replaced this job after a failure.
+pub fn explain(rows: &dyn RowReader, parts: &JobDetails, successor: Option<JobId>) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
     lines.extend(describe_stop_request(job));
@@ -38,7 +39,12 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails) -> Vec<String> {
         lines.extend(history::last_reason(parts).map(|reason| format!("reason ({}): {}", reason.source, reason.text)));
     }
 
-    lines.extend(next_step(rows, parts));
+    lines.extend(match successor {
+        Some(successor) => {
+            Some(format!("job {successor} has replaced this job, so cancel this job with `raftq cancel {}`", job.id))
+        }
+        None => next_step(rows, parts),
+    });
     if lines.is_empty() {
         lines.push(if job.status().is_final() { "the job has finished" } else { "the job is waiting" }.to_owned());
     }

@@ -34,6 +34,8 @@ pub struct WhyContext {
     limit_holders: Vec<String>,
     /// What to do about the job's worker, if it shows no sign of life or is stuck.
     silence: Option<String>,
+    /// The job that has taken over the work of this failed job.
+    successor: Option<JobId>,
     root_causes: root_causes::RootCauses,
 }
 
@@ -49,12 +51,21 @@ impl WhyContext {
                 silence: describe_silence(state, job).or_else(|| obstacles::describe_stuck_worker(state, job)),
                 obstacles: obstacles::collect(state, job),
                 limit_holders: limit_holders::describe(state, job.id, &|holder| redaction.is_job_visible(rows, holder)),
+                successor: successor_of_failed(state, rows, job),
                 root_causes: root_causes::RootCauses::default(),
             })
         });
         let Some(context) = direct_causes else { return Self::default() };
         Self { root_causes: root_causes::find(view, job.id, redaction), ..context }
     }
+}
+
+/// Returns the job that debouncing has put in a failed job's place. A job that was only rerun can still be retried.
+fn successor_of_failed(state: &State, rows: &dyn RowReader, job: &Job) -> Option<JobId> {
+    if !job.awaits_retry() || job.has_lost_place() {
+        return None;
+    }
+    state.holder_of_place(rows, job.id)
 }
 
 fn describe_silence(state: &State, job: &Job) -> Option<String> {
@@ -69,7 +80,7 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
 /// Builds the explanation for a job that was read with [`Field::HeldBy`]. The result is a [`WhyResponse`] with sorted
 /// fields, as every release has sent it.
 pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyContext, redaction: &Redaction) -> Value {
-    let WhyContext { buried, buried_states, obstacles, limit_holders, silence, root_causes } = context;
+    let WhyContext { buried, buried_states, obstacles, limit_holders, silence, successor, root_causes } = context;
     parts.blocked_by.extend(buried);
     parts.blocker_states.extend(buried_states);
     redaction.redact_blockers(rows, parts);
@@ -85,7 +96,7 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why,
-        explanation: explanation::explain(rows, parts)
+        explanation: explanation::explain(rows, parts, successor)
             .into_iter()
             .chain(limit_holders)
             .chain(silence)

@@ -367,6 +367,23 @@ fn explanation_of_failure_is_plain_text_with_retry_hint() {
 }
 
 #[test]
+fn explanation_of_replaced_failure_names_the_successor() {
+    let mut queue = TestQueue::default();
+    let spec = json!({ "kind": "x", "unique": "index", "on_conflict": "replace" });
+    let failed = queue.submit(spec.clone());
+    let claimed = claim(&mut queue).unwrap();
+    queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
+    let released_lines = explain_lines(&queue, failed);
+
+    queue.submit(spec);
+
+    let mut response = explain(&queue, failed, &Redaction::default());
+    let next_step = response.explanation.pop().expect("a next step");
+    assert_eq!(next_step, "job 2 has replaced this job, so cancel this job with `raftq cancel 1`");
+    assert_eq!(response.why, released_lines);
+}
+
+#[test]
 fn explanation_of_canceled_dependent_says_to_retry_the_dependency_first() {
     let mut queue = TestQueue::default();
     let dependency = queue.submit(json!({ "kind": "x" }));
