@@ -5,6 +5,7 @@ import random
 import re
 import shlex
 from contextlib import closing
+from functools import partial
 
 import pytest
 
@@ -192,38 +193,41 @@ def test_backfill_of_failed_night_runs_its_callback_once(node, terminal, verdict
     verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
 
 
-def run_table(terminal, rows, *options, in_job=None):
-    table = ["--group", terminal.name, "--queue", terminal.name, "--key=id", *options, "--table", "-", "--", "true"]
-    terminal.run("submit", *table, stdin="\n".join(["id", *rows]), in_job=in_job)
+def run_table(terminal, rows, *options, group=None, **settings):
+    table = ["--group", group or terminal.name, "--queue", terminal.name, "--key=id", *options, "--table", "-", "--", "true"]
+    terminal.run("submit", *table, stdin="\n".join(["id", *rows]), **settings)
 
 
-def submit_publisher(terminal, identity, in_job=None):
-    job = [
-        "--group",
-        f"{terminal.name}.publish",
-        "--queue",
-        terminal.name,
-        "--kind",
-        "publish",
-        "--args",
-        json.dumps(terminal.name),
-    ]
-    return int(terminal.run("submit", *job, identity, f"--depends=group:{terminal.name}:success", in_job=in_job))
+def submit_publisher(terminal, identity, group=None, in_job=None):
+    job = ["--group", f"{terminal.name}.publish", "--queue", terminal.name, "--kind", "publish"]
+    options = ["--args", json.dumps(terminal.name), identity, f"--depends=group:{group or terminal.name}:success"]
+    return int(terminal.run("submit", *job, *options, in_job=in_job))
 
 
-def published(terminal):
-    return [grant["job"]["id"] for grant in claim(terminal, "publish")]
+def publish(terminal):
+    callbacks = claim(terminal, "publish")
+    if callbacks:
+        end(terminal, callbacks)
+    return [grant["job"]["id"] for grant in callbacks]
 
 
-def start_night(node, terminal, identity="--once"):
-    """Returns the night's callback and its running rows."""
+def work(terminal, outcome="success"):
+    """Ends the rows that can run, and returns their keys."""
+    rows = claim(terminal, "exec")
+    end(terminal, rows, outcome)
+    ids = ",".join(str(grant["job"]["id"]) for grant in rows)
+    return "".join(sorted(job["params"]["id"] for job in terminal.api.pages("/v1/jobs", "jobs", ids=ids, fields="id,params")))
+
+
+def start_night(node, terminal, submit_tables, identity="--once", last_group=None):
+    """Returns the night's callback."""
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
     backfill(node, terminal, 1, 1)
-    runs = claim(terminal, "run")
-    run_table(terminal, "ab", "--prune", in_job=runs[0]["job"]["id"])
-    callback = submit_publisher(terminal, identity, runs[0]["job"]["id"])
-    end(terminal, runs)
-    return callback, claim(terminal, "exec")
+    [run] = claim(terminal, "run")
+    submit_tables(in_job=run["job"]["id"])
+    callback = submit_publisher(terminal, identity, last_group, run["job"]["id"])
+    end(terminal, [run])
+    return callback
 
 
 def run_states(node, terminal):
@@ -231,56 +235,79 @@ def run_states(node, terminal):
 
 
 @pytest.mark.parametrize("identity", ["--once", "--key=publish"])
-@pytest.mark.parametrize(
-    ("night", "options"), [("running", ["--prune"]), ("failed", []), ("failed", ["--prune", "--new-batch"])], ids=str
-)
-def test_script_by_hand_leaves_the_night_alone(node, terminal, identity, night, options):
-    nightly, rows = start_night(node, terminal, identity)
+@pytest.mark.parametrize("night", ["running", "failed"])
+def test_script_with_new_batch_leaves_the_night_alone(node, terminal, identity, night):
+    nightly = start_night(node, terminal, partial(run_table, terminal, "ab", "--prune"), identity)
+    rows = claim(terminal, "exec")
     if night == "failed":
         end(terminal, rows, "failure")
+    else:
+        run_table(terminal, "ac", "--prune", exit_codes=(2,))
+        assert "--new-batch" in terminal.last_notes
 
-    run_table(terminal, "ac", *options)
+    run_table(terminal, "ac", "--prune", "--new-batch")
     by_hand = submit_publisher(terminal, identity)
-    end(terminal, claim(terminal, "exec"))
 
+    assert work(terminal) == "ac"
     assert by_hand != nightly
-    assert published(terminal) == [by_hand], terminal.take_transcript()
-    assert run_states(node, terminal) == [night]
+    assert publish(terminal) == [by_hand], terminal.take_transcript()
     if night == "running":
         end(terminal, rows)
-        assert published(terminal) == [nightly]
+        assert publish(terminal) == [nightly]
+        assert run_states(node, terminal) == ["succeeded"]
 
 
-@pytest.mark.parametrize("failed_repairs", [0, 2])
-def test_complete_table_by_hand_repairs_a_failed_night(node, terminal, failed_repairs):
-    nightly, rows = start_night(node, terminal)
-    end(terminal, rows[1:], "failure")
-    end(terminal, rows[:1])
+@pytest.mark.parametrize("failures", [0, 1, 3])
+def test_tables_by_hand_correct_a_night_that_waits_or_has_failed(node, terminal, verdict, seed, failures):
+    second = f"{terminal.name}.second"
+    choices = random.Random(seed)
+    tables = ["".join(sorted(choices.sample("abcd", 2))) for _ in range(max(failures, 1) + 1)]
 
-    for outcome in [*["failure"] * failed_repairs, "success"]:
-        run_table(terminal, "ac", "--prune")
-        assert f"stands in for a run of schedule `{terminal.name}`" in terminal.last_notes
-        assert published(terminal) == []
-        end(terminal, claim(terminal, "exec"), outcome)
+    def submit_tables(rows, **settings):
+        run_table(terminal, rows, "--prune", **settings)
+        run_table(terminal, rows.upper(), "--prune", f"--depends=group:{terminal.name}:success", group=second, **settings)
 
-    callbacks = claim(terminal, "publish")
-    assert [grant["job"]["id"] for grant in callbacks] == [nightly], terminal.take_transcript()
-    end(terminal, callbacks)
-    assert run_states(node, terminal) == ["succeeded"]
+    nightly = start_night(node, terminal, partial(submit_tables, tables[0]), last_group=second)
+    for rows in tables[1:]:
+        if failures:
+            work(terminal, "failure")
+        submit_tables(rows)
+        assert publish(terminal) == []
+
+    observed = (work(terminal), work(terminal), publish(terminal), run_states(node, terminal))
+    outcomes = {"expected": (tables[-1], tables[-1].upper(), [nightly], ["succeeded"]), "observed": observed}
+    verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
+
+
+@pytest.mark.parametrize(
+    ("options", "members", "state"), [(["--prune"], 1, "succeeded"), ([], 3, "failed")], ids=["alone", "added"]
+)
+def test_table_by_hand_changes_a_good_night_only_without_prune(node, terminal, options, members, state):
+    start_night(node, terminal, partial(run_table, terminal, "ab", "--prune"))
+    work(terminal)
+    publish(terminal)
+
+    run_table(terminal, "c", *options)
+    is_warned = f"changes a run of schedule `{terminal.name}`" in terminal.last_notes
+    work(terminal, "failure")
+
+    assert is_warned == (not options)
+    assert terminal.api.call("POST", f"/v1/groups/{terminal.name}/plan", {"rows": []})["members"] == members
+    assert run_states(node, terminal) == [state]
 
 
 def test_script_by_hand_names_the_kept_jobs_that_precede_a_night(node, terminal):
     run_table(terminal, "a")
     [early] = claim(terminal, "exec")
     end(terminal, [early])
-    end(terminal, start_night(node, terminal)[1])
+    start_night(node, terminal, partial(run_table, terminal, "a"))
+    work(terminal)
 
-    run_table(terminal, "a")
+    run_table(terminal, "a", "--prune")
     assert f"keeping 1 finished job ({early['job']['id']}) from before a scheduled run" in terminal.last_notes
-    assert "backfill" not in terminal.last_notes
 
-    run_table(terminal, "a")
-    assert "scheduled run" not in terminal.last_notes
+    run_table(terminal, "a", "--prune")
+    assert " run" not in terminal.last_notes
 
 
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):

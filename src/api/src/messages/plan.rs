@@ -68,8 +68,10 @@ super::messages! {
     } adds {
         /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
         pub in_run: Option<bool>,
-        /// The schedule whose run owns that batch, if the request is from outside the run. Keyed work needs a new batch.
+        /// The schedule whose run owns that batch, if the request is from outside the run.
         pub other_schedule: Option<Arc<str>>,
+        /// Whether that run has succeeded. Omitted if false.
+        pub run_has_succeeded: Option<bool>,
         /// Whether keyed jobs have submitted members of that batch. Omitted if false.
         pub has_owners: Option<bool>,
         /// The members of that batch that are of the requested `kind`, without their descendants.

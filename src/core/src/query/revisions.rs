@@ -16,7 +16,7 @@ use crate::{
     query::batches::ResultMembers,
     rows::{
         RowChanges, RowReader,
-        batches::{Batch, BatchId, Lineage, Membership, Standing},
+        batches::{Batch, BatchId, Lineage, Membership, ScheduleRun, Standing},
         keys,
     },
     state::State,
@@ -84,8 +84,8 @@ pub struct TableBatch {
     pub listed: ResultMembers,
     /// Whether keyed jobs have submitted some of them.
     pub has_owners: bool,
-    /// The schedule of the run that the batch belongs to, if the table is submitted from outside that run.
-    pub other_schedule: Option<Arc<str>>,
+    /// The run that the batch belongs to, if the table is submitted from outside that run.
+    pub other_run: Option<ScheduleRun>,
 }
 
 impl TableBatch {
@@ -145,8 +145,7 @@ impl State {
         let is_sent_by_member = |batch: BatchId| sender.is_some_and(|id| self.membership(rows, id, batch).is_some());
         let other_batch = batch.as_ref().filter(|batch| lineage.run.is_none() && !is_sent_by_member(batch.id));
         let other_run = other_batch.and_then(|batch| self.changes.read(rows, keys::DeclaredBatch(batch.id)).flatten());
-        let other_schedule = other_run.map(|run| run.schedule);
-        TableBatch { owner, lineage, batch, members, listed, has_owners, other_schedule }
+        TableBatch { owner, lineage, batch, members, listed, has_owners, other_run }
     }
 }
 

@@ -32,12 +32,13 @@ use raftq_raft::StateView;
 use raftq_types::{
     feature_level::Rules,
     ids::JobId,
-    job::{Dependency, Job, SourceTable, Spec, Status},
+    job::{Dependency, Job, JobState, SourceTable, Spec, Status},
 };
 
 use super::{
     jobs::read::{self, AtIndex},
     read_scope::ReadScope,
+    stepwise::Stepwise,
 };
 
 /// How many rows are examined while the state is locked.
@@ -108,8 +109,12 @@ impl<'a> Planner<'a> {
         response.has_owners = self.table.has_owners.then_some(true);
         // A keyed job might list only its own rows, whose indexes therefore cannot start over.
         response.in_run = (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true);
-        // The other facts still describe the run's batch, which `--once` and the CLI of 0.14.0 continue.
-        response.other_schedule.clone_from(&self.table.other_schedule);
+
+        if let Some(run) = &self.table.other_run {
+            let summary = self.view.step(|state, rows| state.schedule_run(rows, run.job));
+            response.other_schedule = Some(run.schedule.clone());
+            response.run_has_succeeded = summary.is_some_and(|run| run.state == JobState::Succeeded).then_some(true);
+        }
 
         if let Some(after) = request.list_after {
             (response.listed, response.next) = self.list_members(&request, after);

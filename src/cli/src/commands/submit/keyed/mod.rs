@@ -23,7 +23,6 @@ use raftq_api::{
 use raftq_types::error_code::ErrorCode;
 
 pub use self::list::{KeyedList, Purpose};
-use self::runs::OtherRun;
 use super::{
     legacy_plan,
     plan::{Actions, compare, read_dependents},
@@ -66,10 +65,12 @@ pub struct KeyedPlan {
     pub rows: Vec<RowPlan>,
     /// The groups that need a new batch, because the current one was reset, would count deleted jobs or is a run's.
     pub new_batches: BTreeSet<Arc<str>>,
-    /// The runs whose batches the submission leaves for new ones, by group.
-    bypassed_runs: BTreeMap<Arc<str>, OtherRun>,
-    /// The failed run whose batch a table continues.
-    repaired_run: Option<OtherRun>,
+    /// The schedule of each run whose batch the submission leaves for a new one, by group.
+    bypassed_runs: BTreeMap<Arc<str>, Arc<str>>,
+    /// The same for the runs whose batches it continues.
+    joined_runs: BTreeMap<Arc<str>, Arc<str>>,
+    /// Whether a run has taken over the first group since these rows were last submitted.
+    follows_run: bool,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.
     pub highest_index_of_run: Option<i64>,
     /// Whether keyed jobs have submitted members, which would leave with them unless this submission names them too.
@@ -118,7 +119,8 @@ impl KeyedPlan {
             rows: Vec::new(),
             new_batches: BTreeSet::new(),
             bypassed_runs: BTreeMap::new(),
-            repaired_run: None,
+            joined_runs: BTreeMap::new(),
+            follows_run: false,
             highest_index_of_run: None,
             has_owners: false,
             leftovers: BTreeMap::new(),
@@ -131,11 +133,13 @@ impl KeyedPlan {
         let mut first = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
         plan.rows = std::mem::take(&mut first.rows);
         plan.has_owners = first.has_owners == Some(true);
+        plan.follows_run = first.other_schedule.is_some() && plan.rows.iter().all(|row| !row.member);
 
         if new_batch {
             request.changed_groups.clone_from(&plan.list.groups);
         } else {
             plan.find_leftovers(context, &first).await?;
+            plan.check_running_jobs_of_runs()?;
             request.changed_groups.extend(plan.new_batches.iter().cloned());
         }
         if plan.prunes && !rules.keyed_work_converges {
@@ -164,11 +168,8 @@ impl KeyedPlan {
 
     /// Makes the changes that precede the submission. Returns false if the user declines.
     pub async fn begin(&mut self, context: &CliContext) -> Result<bool, CliError> {
-        if !self.take_over(context).await? {
+        if !self.join_runs(context)? || !self.take_over(context).await? {
             return Ok(false);
-        }
-        if let Some(warning) = self.repair_warning() {
-            context.output.note(&warning);
         }
 
         for (group, ids) in self.regrouped() {

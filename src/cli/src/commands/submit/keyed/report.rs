@@ -51,7 +51,7 @@ impl KeyedPlan {
         // A submission has warned before it changed anything.
         if self.list.purpose == Purpose::DryRun {
             notes.extend(self.takeover().map(|takeover| takeover.warning));
-            notes.extend(self.repair_warning());
+            notes.extend(self.joined_run_warning());
         }
         notes.extend(self.leftover_notes(source));
         notes.extend(self.run_notes());

@@ -1,8 +1,9 @@
 //! Decides what a submission from outside a schedule's run does with that run's batch (docs/reference/tables.md, Runs of a
 //! schedule).
 //!
-//! A run has its own keys, so its jobs would all look like leftovers, and its callbacks would receive the submitted jobs.
-//! The submission therefore starts a new batch, except to repair a table that has failed.
+//! A run has its own keys, so a script that corrects the run looks exactly like one that does another day's work. Only
+//! the user knows which it is, so the submission continues the batch with a warning. A run that has succeeded needs no
+//! correction, and keeps its outcome.
 
 use std::sync::Arc;
 
@@ -12,62 +13,77 @@ use raftq_api::{
 };
 
 use super::KeyedPlan;
-use crate::{commands::submit::repair::list_ids, output::format::pluralize};
-
-/// The run that owns a group's current batch.
-pub(super) struct OtherRun {
-    schedule: Arc<str>,
-    /// Whether the run has an unsuccessful job of the submission's kind in the group.
-    has_failed: bool,
-}
+use crate::{
+    commands::submit::repair::list_ids,
+    context::CliContext,
+    error::CliError,
+    output::{confirm, format::pluralize},
+};
 
 impl KeyedPlan {
-    /// Returns whether the group's batch belongs to a run that the submission must leave alone.
+    /// Notes whether the group's batch belongs to a run. Returns true if the submission leaves that batch alone.
     pub(super) fn bypasses_run(&mut self, group: &Arc<str>, batch: &PlanResponse) -> bool {
         let Some(schedule) = batch.other_schedule.clone() else { return false };
-        let run = OtherRun { schedule, has_failed: batch.listed.iter().any(|job| job.unsuccessful) };
 
-        // A table's rows are in all of its groups, so the first group decides for the others.
-        if self.repaired_run.as_ref().is_some_and(|repaired| repaired.schedule == run.schedule) {
+        // Without --prune, a list can be an addition to the run's jobs.
+        let stands_alone = self.prunes || self.list.kind == KeyKind::Job;
+        if batch.run_has_succeeded != Some(true) || !stands_alone {
+            self.joined_runs.insert(group.clone(), schedule);
             return false;
-        }
-        if self.list.kind == KeyKind::Table && *group == self.list.groups[0] {
-            let is_idle = batch.listed.iter().all(|job| !job.running);
-            let continues_repair = self.rows.iter().any(|row| row.member);
-            if continues_repair || (self.prunes && run.has_failed && is_idle) {
-                self.repaired_run = Some(run);
-                return false;
-            }
         }
 
         if !self.reads_run(group) {
             self.new_batches.insert(group.clone());
-            self.bypassed_runs.insert(group.clone(), run);
+            self.bypassed_runs.insert(group.clone(), schedule);
         }
         true
     }
 
-    /// Warns before the submission changes the results of a run.
-    pub(super) fn repair_warning(&self) -> Option<String> {
-        let run = self.repaired_run.as_ref()?;
-        let changes_rows = !self.removed().is_empty() || (0..self.rows.len()).any(|row| self.actions.runs(row));
+    /// A new job has no link to the run's job for the same row, which could overwrite the new job's files as it stops.
+    pub(super) fn check_running_jobs_of_runs(&self) -> Result<(), CliError> {
+        let is_all_new = !self.rows.is_empty() && self.rows.iter().all(|row| row.action == RowAction::Add);
+        for (group, schedule) in self.joined_runs.iter().filter(|_| self.prunes && is_all_new) {
+            let leftovers = self.leftovers.get(group).into_iter().flatten();
+            let running: Vec<u64> = leftovers.filter(|job| job.running).map(|job| job.id.0).collect();
+            if !running.is_empty() {
+                return Err(CliError::usage(format!(
+                    "cannot prune group `{group}`: schedule `{schedule}` has running jobs there ({}); to correct that run, \
+                     wait for them or stop them with `raftq cancel --kill`, and for other work, add --new-batch",
+                    list_ids(&running)
+                )));
+            }
+        }
+        Ok(())
+    }
 
-        changes_rows.then(|| {
+    /// Warns before the submission changes the results of a run. Returns whether to proceed.
+    pub(super) fn join_runs(&self, context: &CliContext) -> Result<bool, CliError> {
+        let Some(warning) = self.joined_run_warning() else { return Ok(true) };
+        context.output.note(&warning);
+
+        let must_ask = !self.removed().is_empty() && confirm::is_interactive();
+        Ok(!must_ask || confirm::confirm_prompt(context, "replace the jobs of that run")?)
+    }
+
+    pub(super) fn joined_run_warning(&self) -> Option<String> {
+        let (group, schedule) = self.joined_runs.first_key_value()?;
+        let changes_batch =
+            !self.removed().is_empty() || self.rows.iter().any(|row| !row.member || row.action != RowAction::Keep);
+
+        changes_batch.then(|| {
             format!(
-                "the table stands in for a run of schedule `{}`, whose callbacks and outcome now depend on these rows; \
-                 for a table with other work, use --new-batch",
-                run.schedule
+                "this submission changes a run of schedule `{schedule}`, which owns the batch of group `{group}`, so that \
+                 run's callbacks and outcome depend on these jobs; for other work, add --new-batch"
             )
         })
     }
 
     pub(super) fn run_notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
-        for (group, run) in &self.bypassed_runs {
-            let hint = if run.has_failed { "; to repair that run, use `raftq schedule backfill`" } else { "" };
+        for (group, schedule) in &self.bypassed_runs {
             notes.push(format!(
-                "starting a new batch in group `{group}`, because the current one belongs to a run of schedule `{}`{hint}",
-                run.schedule
+                "starting a new batch in group `{group}`, because the current one belongs to a run of schedule \
+                 `{schedule}` that has succeeded"
             ));
         }
 
@@ -91,12 +107,11 @@ impl KeyedPlan {
 
     /// Only the user knows whether each run writes its own files, so these jobs are named instead of repeated.
     fn kept_from_before_run(&self) -> Vec<u64> {
-        let follows_run = |position: &usize| {
-            self.repaired_run.is_some()
-                || self.list.versions[*position].groups.iter().any(|group| self.bypassed_runs.contains_key(group))
-        };
+        if !self.follows_run {
+            return Vec::new();
+        }
 
-        let kept = self.actions.positions(RowAction::Keep).filter(follows_run).map(|position| &self.rows[position]);
-        kept.filter(|row| row.finished && !row.member).filter_map(|row| Some(row.id?.0)).collect()
+        let kept = self.actions.positions(RowAction::Keep).map(|position| &self.rows[position]);
+        kept.filter(|row| row.finished).filter_map(|row| Some(row.id?.0)).collect()
     }
 }
