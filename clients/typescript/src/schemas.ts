@@ -1260,6 +1260,7 @@ export type PlanResponse = {
   other_schedule?: string;
   reset: boolean;
   rows: RowPlan[];
+  run_has_succeeded?: boolean;
 };
 
 export type Policy = {
