@@ -59,10 +59,10 @@ function submissionsCard({ drained, by, reason, since }) {
     : button("Stop accepting jobs", closeSubmissions, { kind: "danger" });
   const text = drained
     ? [`${by ?? "An administrator"} drained the cluster `, when(since), reason ? `: ${reason}` : "."]
-    : "The cluster accepts new jobs.";
+    : "The cluster is not drained.";
   return card(
     "Submissions",
-    drained ? h("span.badge.failed", {}, "rejected") : h("span.badge.succeeded", {}, "accepted"),
+    drained ? h("span.badge.failed", {}, "rejected") : null,
     h("div.card-text", {}, h("p", {}, text), guarded(action, "administerAll")),
   );
 }

@@ -1,6 +1,6 @@
 // Finds the jobs that depend on any of many jobs, for which a graph per job would take too many requests.
 
-import { batches, BRIEF_FIELDS, idsOf, scanJobs } from "./job-queries.js";
+import { batches, BRIEF_FIELDS, fetchJobs, idsOf, scanJobs } from "./job-queries.js";
 
 /** The fields that `endedByDependency` needs. */
 export const DEPENDENCY_FIELDS = `${BRIEF_FIELDS},reasons`;
@@ -43,7 +43,7 @@ export async function fetchDependents(ids, params, limits) {
 export async function findEndedDependents(jobs) {
   const seen = new Set(idsOf(jobs));
   const found = [];
-  let frontier = jobs.filter((job) => job.status === "canceled" || job.status === "error");
+  let frontier = jobs.filter(hasEndedUnsuccessfully);
   while (frontier.length > 0) {
     const dependents = await fetchDependents(idsOf(frontier), { status: "canceled,error", archived: true });
     frontier = dependents.filter(
@@ -52,4 +52,37 @@ export async function findEndedDependents(jobs) {
     found.push(...frontier);
   }
   return found;
+}
+
+/**
+ * Finds the later jobs that could not run because of these jobs' groups. They might have waited for another batch.
+ * @param {Job[]} jobs
+ */
+export async function findEndedCallbacks(jobs) {
+  const members = (await fetchJobs(idsOf(jobs.filter(hasEndedUnsuccessfully)), "id,groups")).filter(
+    ({ groups }) => groups.length > 0,
+  );
+  if (members.length === 0) return [];
+
+  // One scan finds the callbacks of any number of groups, which would not fit into a filter.
+  const { jobs: callbacks } = await scanJobs({
+    after: members.reduce((oldest, { id }) => Math.min(oldest, id), Infinity),
+    status: "canceled,error",
+    archived: true,
+    filter: 'ops.depends =~ "^group:"',
+    fields: `${DEPENDENCY_FIELDS},ops`,
+  });
+
+  const known = new Set(idsOf(jobs));
+  const targets = new Set(members.flatMap(({ groups }) => groups.map((group) => `group:${group}`)));
+  /** @param {Op} op */
+  const waitsForGroup = ({ depends = [] }) => depends.some(([target]) => targets.has(String(target)));
+  return callbacks.filter(
+    (job) => endedByDependency(job) && !job.replaced_by && !known.has(job.id) && job.ops.some(waitsForGroup),
+  );
+}
+
+/** @param {Job} job */
+function hasEndedUnsuccessfully(job) {
+  return job.status === "canceled" || job.status === "error";
 }

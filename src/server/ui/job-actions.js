@@ -4,7 +4,7 @@ import { ask, now, plain } from "./api.js";
 import { affectedJobs, applyBulk, describeJobs, describeSelection, describeUndo, report, requeue } from "./bulk.js";
 import { cancelJobs } from "./cancel.js";
 import { button } from "./controls.js";
-import { findEndedDependents } from "./dependencies.js";
+import { findEndedCallbacks, findEndedDependents } from "./dependencies.js";
 import { confirm, count, date, form, h, refreshSoon, typed } from "./dom.js";
 import { idsOf, readEach } from "./job-queries.js";
 import { isFinished, isPending, PENDING_STATES, stateLabel } from "./job-state.js";
@@ -155,15 +155,20 @@ async function retry(selected, context) {
 
   const dependents = await findEndedDependents(jobs);
   const all = [...jobs, ...dependents];
+  const callbacks = await findEndedCallbacks(all);
   const question = `Retry ${describeJobs(jobs)}${dependents.length > 0 ? ` and ${count(dependents.length, "dependent job")}` : ""}?`;
   const about = [
     context,
     affectedJobs("These dependent jobs could not run, and will also be retried:", dependents),
+    affectedJobs(
+      "These callbacks of the same groups could not run. They might belong to other batches, so retry them separately:",
+      callbacks,
+    ),
     affectedJobs("These jobs are skipped, because their parents have received their failures:", skipped),
   ];
 
   const check = await checkRetry(jobs);
-  if (all.length > 1 || isSelection || check.failures.length > 0) {
+  if (all.length + callbacks.length > 1 || isSelection || check.failures.length > 0) {
     const answer = await confirmRetry({ question, verb: `Retry ${describeJobs(all)}`, about }, check);
     if (Array.isArray(answer)) return chooseRestart(answer);
     if (!answer) return false;

@@ -27,7 +27,7 @@ def test_change_settings_shows_new_values(page: Page, node: Node) -> None:
     page.see("[aria-label=Submissions]", "rejected", "<b>new disks</b>")
 
     page.click("[aria-label=Submissions] button", "Accept jobs")
-    page.see("[aria-label=Submissions]", "The cluster accepts new jobs.")
+    page.see("[aria-label=Submissions]", "The cluster is not drained.")
 
 
 @pytest.mark.parametrize("cluster_size", [3])

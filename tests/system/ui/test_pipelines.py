@@ -107,6 +107,23 @@ def test_retry_canceled_job_includes_dependents_canceled_with_it(page: Page, nod
     assert node.field("status", unwanted) == ["canceled"]
 
 
+def test_retry_member_names_the_canceled_callback_of_its_group(page: Page, node: Node) -> None:
+    members = [node.submit(shell="test $RAFTQ_ATTEMPT = 2", groups=[group]) for group in ("night", "day")]
+    node.submit(name="publish", sleep=0, depends=[["group:night", ["success"]]])
+    unrelated = node.submit(name="unrelated", sleep=0, depends=[["group:day", ["success"]]])
+    node.wait_for("buried", *members)
+    for member in members:
+        node.act("cancel", member)
+    node.wait_for("canceled", unrelated)
+
+    page.open(f"jobs/{members[0]}")
+    page.click(".panel button", "Retry")
+    assert "unrelated" not in page.see("dialog", "retry them separately", "publish")
+
+    page.confirm(f"Retry job {members[0]}")
+    node.wait_for("success", members[0])
+
+
 def test_explain_blocked_job_names_root_cause_and_retries_it(page: Page, node: Node) -> None:
     first = node.submit(name="extract", shell="test $RAFTQ_ATTEMPT = 2", groups=["night"])
     last = node.submit_after(node.submit_after(first, name="transform"))
