@@ -167,6 +167,22 @@ def test_prune_names_the_unfinished_jobs_of_a_removed_stage(terminal):
     assert f"in groups that the file does not name ({removed})" in terminal.last_notes
 
 
+def test_prune_stops_every_stage_of_a_removed_sample(terminal):
+    def submit(*samples):
+        lines = []
+        for sample in samples:
+            job = {"kind": "stage", "args": sample, "queue": terminal.name}
+            lines.append({**job, "as": f"first-{sample}", "groups": [f"{terminal.name}.a"]})
+            depends = [[f"@first-{sample}", ["success"]]]
+            lines.append({**job, "as": f"second-{sample}", "groups": [f"{terminal.name}.b"], "depends": depends})
+        return terminal.run("submit", "--key", "as", "--prune", "--file", "-", stdin="\n".join(map(json.dumps, lines))).split()
+
+    ids = submit("kept", "removed")
+    submit("kept")
+
+    assert terminal.run("list", *ids, "-o", "state").split() == ["waiting", "waiting", "canceled", "canceled"]
+
+
 def test_second_named_job_names_the_first_without_recommending_prune(terminal):
     submit = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key"]
     merge = terminal.run(*submit, "merge", "--", "true").strip()

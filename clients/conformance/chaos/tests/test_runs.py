@@ -257,8 +257,8 @@ def test_script_with_new_batch_leaves_the_night_alone(node, terminal, identity, 
         assert run_states(node, terminal) == ["succeeded"]
 
 
-@pytest.mark.parametrize("failures", [0, 1, 3])
-def test_tables_by_hand_correct_a_night_that_waits_or_has_failed(node, terminal, verdict, seed, failures):
+@pytest.mark.parametrize(("failures", "was_tried"), [(0, False), (1, False), (1, True), (3, False)])
+def test_tables_by_hand_correct_a_night_that_waits_or_has_failed(node, terminal, verdict, seed, failures, was_tried):
     second = f"{terminal.name}.second"
     choices = random.Random(seed)
     tables = ["".join(sorted(choices.sample("abcd", 2))) for _ in range(max(failures, 1) + 1)]
@@ -266,6 +266,12 @@ def test_tables_by_hand_correct_a_night_that_waits_or_has_failed(node, terminal,
     def submit_tables(rows, **settings):
         run_table(terminal, rows, "--prune", **settings)
         run_table(terminal, rows.upper(), "--prune", f"--depends=group:{terminal.name}:success", group=second, **settings)
+
+    if was_tried:
+        # The correction then replaces rows that were never in the night's batch.
+        submit_tables(tables[-1])
+        work(terminal, "failure")
+        node.administer("cancel", "--queue", terminal.name, "--state", "failed,waiting", "--yes")
 
     nightly = start_night(node, terminal, partial(submit_tables, tables[0]), last_group=second)
     for rows in tables[1:]:

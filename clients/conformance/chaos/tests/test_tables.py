@@ -190,6 +190,18 @@ def remove_failed_and_succeeded_rows(sheet):
     sheet.run()
 
 
+def correct_key_before_pruning(sheet):
+    """The first attempts lack --prune, so their rows are newer than the waiting callback."""
+    sheet.run(sheet.rows | {sheet.fresh(): BAD})
+    callback = sheet.add_callback()
+    sheet.run(sheet.rows | {sheet.fresh(): sheet.choices.choice([BAD, sheet.fresh()])}, KEYED)
+    sheet.rows |= sheet.new_rows(1)
+    sheet.run(options=KEYED)
+
+    sheet.run()
+    sheet.require({"expected": sheet.expected(), "the waiting callback's inputs": sheet.terminal.results(callback)})
+
+
 def correct_failure_before_callback(sheet):
     """The mistake is in the row's value, or in its key."""
     sample = sheet.fresh()
@@ -252,6 +264,7 @@ EDITS = [
     cancel_group,
     correct_and_restore_after_callback,
     remove_failed_and_succeeded_rows,
+    correct_key_before_pruning,
     correct_failure_before_callback,
     fix_command_or_outage,
     repair_with_edit,

@@ -194,8 +194,8 @@ impl KeyedPlan {
     /// Pruning any earlier would release a waiting callback before the corrected jobs exist, and any later would let a
     /// new callback start with the removed jobs.
     pub async fn prune_before(&mut self, context: &CliContext, end: usize, ids: &[u64]) -> Result<(), CliError> {
-        let is_due = |group: &&Arc<str>| self.list.first_callbacks.get(*group).is_some_and(|first| *first < end);
-        for group in self.removals.keys().filter(is_due).cloned().collect::<Vec<_>>() {
+        let is_due = |group: &Arc<str>| self.list.first_callbacks.get(group).is_some_and(|first| *first < end);
+        for group in self.groups_to_prune().into_iter().filter(is_due).collect::<Vec<_>>() {
             self.prune(context, &group, ids).await?;
         }
         Ok(())
@@ -203,10 +203,17 @@ impl KeyedPlan {
 
     /// Prunes the other groups. `ids` has the job of each line.
     pub async fn finish(&mut self, context: &CliContext, ids: &[u64]) -> Result<(), CliError> {
-        while let Some(group) = self.removals.keys().next().cloned() {
+        for group in self.groups_to_prune() {
             self.prune(context, &group, ids).await?;
         }
         Ok(())
+    }
+
+    /// A job is stopped only if its dependents have left all of their groups, so the groups of later stages come first.
+    fn groups_to_prune(&self) -> Vec<Arc<str>> {
+        let mut groups: Vec<Arc<str>> = self.removals.keys().cloned().collect();
+        groups.sort_by_cached_key(|group| Reverse(self.removals[group].iter().min().copied()));
+        groups
     }
 
     fn request(&self) -> PlanRequest {
@@ -329,13 +336,20 @@ impl KeyedPlan {
     }
 
     async fn prune(&mut self, context: &CliContext, group: &Arc<str>, ids: &[u64]) -> Result<(), CliError> {
-        let Some(leaving) = self.removals.remove(group) else { return Ok(()) };
+        let Some(mut leaving) = self.removals.remove(group) else { return Ok(()) };
 
-        // Any new line can be the correction of a removed one, so the waiting callbacks must wait for it.
-        let is_submitted =
-            |position: &usize| *position < ids.len() && self.list.versions[*position].groups.contains(group);
-        let added = self.actions.positions(RowAction::Add).filter(is_submitted).collect();
-        let removed = removal(&leaving, added).apply(context, group, ids).await?;
+        // A callback covers only the places that precede it, so the lines take the place of a job that is older.
+        let callback = oldest_waiting_job(context, group, &leaving).await?.unwrap_or(u64::MAX);
+        if let Some(position) = leaving.iter().position(|id| *id < callback) {
+            leaving[..=position].rotate_right(1);
+        }
+
+        // Any line that a waiting callback might not cover can be the correction of a removed one.
+        let corrections = (0..ids.len())
+            .filter(|position| self.list.versions[*position].groups.contains(group))
+            .filter(|position| self.actions.runs(*position) || ids[*position] > callback)
+            .collect();
+        let removed = removal(&leaving, corrections).apply(context, group, ids).await?;
 
         // Only the current batch can lose members, and a later run of the schedule may have started another.
         if running_job().is_some() && removed.len() < self.leftovers.get(group).map_or(0, Vec::len) {
@@ -357,6 +371,17 @@ impl KeyedPlan {
         let replaced = self.actions.positions(RowAction::Replace).filter_map(|at| self.rows[at].job.as_deref());
         replaced.chain(self.removed()).collect()
     }
+}
+
+/// Returns the oldest job that stays, and that can be waiting for the batch of the jobs that leave.
+async fn oldest_waiting_job(context: &CliContext, group: &str, leaving: &[u64]) -> Result<Option<u64>, CliError> {
+    if !legacy::cluster_rules(context).await?.keyed_work_converges {
+        return Ok(None);
+    }
+
+    let oldest = leaving.iter().min().map(|id| JobId(*id));
+    let dependents = read_dependents(context, group, oldest.as_slice(), KeyKind::Table).await?;
+    Ok(dependents.iter().map(|job| job.id.0).find(|id| !leaving.contains(id)))
 }
 
 fn removal(ids: &[u64], added: Vec<usize>) -> Repair {

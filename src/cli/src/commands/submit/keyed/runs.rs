@@ -73,7 +73,8 @@ impl KeyedPlan {
         changes_batch.then(|| {
             format!(
                 "this submission changes a run of schedule `{schedule}`, which owns the batch of group `{group}`, so that \
-                 run's callbacks and outcome depend on these jobs; for other work, add --new-batch"
+                 run's callbacks and outcome depend on these jobs; for other work, add --new-batch, and to repeat the run \
+                 itself, use `raftq schedule backfill`"
             )
         })
     }
