@@ -66,8 +66,11 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     }
 
     if response.runs.is_empty() {
-        let runs = if args.missing { "missing run" } else { "run" };
-        context.output.note(&format!("the schedule has no {runs} in this range"));
+        context.output.note(if args.missing {
+            "the schedule has no missing run in this range; a failed run counts only after its other jobs have ended"
+        } else {
+            "the schedule has no run in this range"
+        });
     }
     for run in response.runs {
         let time = units::format_time_with_zone(run.slot_at);
