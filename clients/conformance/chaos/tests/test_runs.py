@@ -316,6 +316,19 @@ def test_script_by_hand_names_the_kept_jobs_that_precede_a_night(node, terminal)
     assert " run" not in terminal.last_notes
 
 
+def test_script_by_hand_names_its_callback_from_before_a_night(node, terminal):
+    run_table(terminal, "a")
+    earlier = submit_publisher(terminal, "--key=publish")
+    work(terminal, "failure")
+    start_night(node, terminal, partial(run_table, terminal, "b"), "--key=publish")
+    work(terminal)
+    publish(terminal)
+
+    run_table(terminal, "ac", "--prune")
+
+    assert f"can release 1 waiting job of an earlier batch ({earlier})" in terminal.last_notes
+
+
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
     table = ["--group", terminal.name, "--queue", terminal.name, "--key", "id", "--prune", "--table", "-", "--", "true"]

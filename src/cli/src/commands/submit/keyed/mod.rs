@@ -79,6 +79,8 @@ pub struct KeyedPlan {
     leftovers: BTreeMap<Arc<str>, Vec<ExistingJob>>,
     /// The unfinished jobs of pipelines that depend on this file, in groups that it does not name.
     stranded: Vec<ExistingJob>,
+    /// The jobs that still wait for unfinished rows in a batch that the submission leaves behind.
+    earlier_callbacks: Vec<u64>,
     /// The number of deleted members that each batch still counts.
     deleted: BTreeMap<Arc<str>, u64>,
     /// The jobs that have yet to leave each group.
@@ -125,6 +127,7 @@ impl KeyedPlan {
             has_owners: false,
             leftovers: BTreeMap::new(),
             stranded: Vec::new(),
+            earlier_callbacks: Vec::new(),
             deleted: BTreeMap::new(),
             removals: BTreeMap::new(),
         };
@@ -146,6 +149,10 @@ impl KeyedPlan {
             plan.leftovers.iter().try_for_each(|(group, jobs)| legacy_plan::check_prune(group, &plan.rows, jobs))?;
         } else if plan.prunes && plan.list.kind == KeyKind::Pipeline {
             plan.stranded = plan.find_stranded(context, &first_group).await?;
+        }
+
+        if rules.keyed_work_converges && (new_batch || plan.follows_run) {
+            plan.earlier_callbacks = plan.find_earlier_callbacks(context, &first_group).await?;
         }
 
         // Only now is it known which inputs the submission takes away.
@@ -276,6 +283,16 @@ impl KeyedPlan {
                 && job.groups.iter().all(|group| !self.list.groups.contains(group))
         });
         Ok(jobs)
+    }
+
+    /// An unfinished row is also repaired in its earlier batch, whereas the other rows of that batch keep their old results.
+    async fn find_earlier_callbacks(&self, context: &CliContext, group: &str) -> Result<Vec<u64>, CliError> {
+        let unfinished: Vec<JobId> = self.rows.iter().filter(|row| !row.finished).filter_map(|row| row.id).collect();
+        let dependents = read_dependents(context, group, &unfinished, KeyKind::Table).await?;
+
+        let others = dependents.iter().filter(|job| !job.running).map(|job| job.id);
+        let own: HashSet<JobId> = unfinished.into_iter().collect();
+        Ok(others.filter(|id| !own.contains(id)).map(|id| id.0).collect())
     }
 
     async fn list_members(&self, context: &CliContext, group: &str) -> Result<PlanResponse, CliError> {

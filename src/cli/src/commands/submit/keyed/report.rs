@@ -170,6 +170,15 @@ impl KeyedPlan {
             ));
         }
 
+        if !self.earlier_callbacks.is_empty() {
+            notes.push(format!(
+                "the {source} can release {} of an earlier batch ({}), with that batch's old results for the finished rows; \
+                 unless your script replaces such a job, stop it with `raftq cancel`",
+                pluralize(self.earlier_callbacks.len() as u64, "waiting job"),
+                list_ids(&self.earlier_callbacks)
+            ));
+        }
+
         let regrouped = self.regrouped();
         for (group, ids) in self.former_members().iter().filter(|(group, _)| !regrouped.contains_key(*group)) {
             let count = pluralize(ids.len() as u64, "job");
