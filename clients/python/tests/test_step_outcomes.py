@@ -22,6 +22,7 @@ import raftq
 from raftq import current_task
 from raftq.testing import Node
 from raftq.worker.workflow import suspender
+from raftq.worker.workflow.call import Call
 from raftq.worker.workflow.history import History, HistoryCache
 
 pytestmark = pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
@@ -137,6 +138,33 @@ def test_step_that_asyncio_timed_out_never_runs_again(flows: Flows) -> None:
     assert suspended_at(pending.job, "settle").send_signal("settle").wait(60).result == "invoice"
     assert flows.effects in (["card", "invoice"], ["invoice"])  # A stalled machine can time out before the step starts.
     assert statuses(pending.job)["card"] == "abandoned"
+
+
+@pytest.mark.parametrize(("later_timeout_s", "expected"), [(None, "abandoned"), (0.3, "timed out")])
+def test_replay_of_abandoned_wait_allows_its_duration_only_for_a_timer(
+    flows: Flows, monkeypatch: pytest.MonkeyPatch, later_timeout_s: float | None, expected: str
+) -> None:
+    deployed = threading.Event()
+
+    async def order() -> Any:
+        task = current_task()
+        if not deployed.is_set():
+            await task.aio.race({"answer": task.branch.wait_for("answer"), "due": task.branch.sleep("due", 0.001)})
+            await task.aio.wait_for("settle")
+
+        await task.aio.sleep("due", 0.001)
+        try:
+            await asyncio.wait_for(task.aio.wait_for("answer"), later_timeout_s)
+        except asyncio.TimeoutError:
+            return "timed out"
+        except raftq.StepFailed as error:
+            return error.reason
+
+    monkeypatch.setattr(Call, "recorded_duration_s", DAY_S)
+    flows.worker_options["pending_work_timeout"] = 0.01
+    job = suspended_at(flows.start(order).job, "settle")
+    deployed.set()
+    assert job.send_signal("settle").wait(60).result == expected
 
 
 def test_replay_that_waits_for_a_timeout_does_not_time_out_a_finished_step(flows: Flows) -> None:

@@ -336,7 +336,7 @@ export class WorkflowRun {
   #queueOutcome(step: PendingStep, stored: StoredStep): void {
     const outcome = stored.decodeOutcome();
     const isAbandoned = stored.status === "abandoned";
-    const notBefore = isAbandoned ? monotonicNow() + stored.durationMs + this.host.pendingWorkTimeoutMs : 0;
+    const notBefore = isAbandoned ? this.suspension.holdAbandonedStep(stored, this.#scheduler) : undefined;
     if ("error" in outcome && !isAbandoned) this.#undeliveredFailures.add(step.name);
     this.#recorder.reached.add(step.name);
     if (this.finalRun.cause) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);

@@ -38,8 +38,8 @@ export interface Delivery {
   step: PendingStep;
   outcome: StepOutcome;
   order: number;
-  /** Until this time, the outcome and all later ones wait for the handler to give up the step. */
-  notBefore?: number;
+  /** Returns the time until which the outcome and all later ones wait for the handler to give up the step. */
+  notBefore?: (() => number) | undefined;
 }
 
 export interface SchedulerListener {
@@ -184,8 +184,8 @@ export class StepScheduler {
 
     const [next] = this.#deliveries;
     if (next) {
-      const { notBefore = 0, order } = next;
-      const heldUntil = notBefore > monotonicNow() ? notBefore : this.listener.holdUntil(order);
+      const notBefore = next.notBefore?.() ?? 0;
+      const heldUntil = notBefore > monotonicNow() ? notBefore : this.listener.holdUntil(next.order);
       if (heldUntil === undefined) return this.#deliver(next);
       this.wakeUpAt(heldUntil);
     }

@@ -9,9 +9,9 @@
 import { monotonicNow, setImmediate } from "../timers.js";
 import type { StepActions } from "./actions.js";
 import type { EncodedStep } from "./encode.js";
-import type { StepHistory } from "./history.js";
+import type { StepHistory, StoredStep } from "./history.js";
 import type { WorkflowHost } from "./host.js";
-import type { PendingStep } from "./scheduler.js";
+import type { PendingStep, StepScheduler } from "./scheduler.js";
 
 /** A wait that ends within this time costs less than a suspension and a replay. */
 const LINGER_MS = 1_000;
@@ -87,6 +87,24 @@ export class SuspensionRule {
     if (now < activeAt + Math.min(timeoutMs, (this.host.timesOutAt() - activeAt) / 2)) return now + WORK_POLL_MS;
     this.#longestVainWaitMs = timeoutMs;
     return undefined;
+  }
+
+  /**
+   * Returns a function that tells until when the handler can still give up a step that an earlier run has abandoned.
+   *
+   * Work outside steps can take as long as it did in that run. But a wait's duration includes the job's suspensions, so
+   * it does not count for a handler that only awaits steps.
+   */
+  holdAbandonedStep(stored: StoredStep, scheduler: StepScheduler): () => number {
+    const earliest = monotonicNow() + this.host.pendingWorkTimeoutMs;
+    const latest = earliest + stored.durationMs;
+    if (stored.type === "run") return () => latest;
+
+    return () => {
+      const now = monotonicNow();
+      if (now < earliest || (scheduler.hasAwaitedStep && !this.mightHaveWork)) return earliest;
+      return Math.min(latest, now + WORK_POLL_MS);
+    };
   }
 
   /** Called when the handler calls a step or returns after the end of its run. */

@@ -198,7 +198,7 @@ class CallScheduler(SettlingScheduler):
         """Delivers a stored outcome, unless the handler must first do what it did before that outcome in an earlier run."""
         run = self._run
         patience_s = run.task.link.pending_work_s
-        if call.is_abandoned and now() < call.called_at + call.recorded_duration_s + patience_s:
+        if call.is_abandoned and self._might_give_up(call):
             for _, _, later in self._ready:
                 later.was_held = later.order <= run.position.last_order
             self._decide_after(POLL_INTERVAL_S)
@@ -210,6 +210,18 @@ class CallScheduler(SettlingScheduler):
             self._decide_after(MISSING_STEP_POLL_S)
         else:
             self._wake(call, starts=False)
+
+    def _might_give_up(self, call: Call) -> bool:
+        """Returns whether the handler can still cancel a call that an earlier run has abandoned.
+
+        A timeout can take as long as it did in that run. But a wait's duration includes the job's suspensions, so it does not
+        count for a handler that only awaits steps.
+        """
+        run = self._run
+        earliest = call.called_at + run.task.link.pending_work_s
+        if now() < earliest:
+            return True
+        return now() < earliest + call.recorded_duration_s and (call.winner.type == "run" or run.scope.has_busy_tasks())
 
     def _start_calls(self) -> None:
         run = self._run

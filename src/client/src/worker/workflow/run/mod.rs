@@ -2,8 +2,10 @@
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
 //! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs, and
-//! [`catch_up`] and [`compensations`] hold the steps that must not start or fail yet.
+//! [`catch_up`] and [`compensations`] hold the steps that must not start or fail yet. [`abandoned`] ends the wait for
+//! the handler to give up a step again.
 
+mod abandoned;
 mod backoff;
 mod catch_up;
 mod compensations;
@@ -532,18 +534,6 @@ impl Run {
         let next = self.ready.first_entry().filter(|next| held_back.is_none_or(|orders| !orders.contains(next.key())));
         self.offered = next.map(|next| next.remove());
         self.offered.as_ref().inspect(|name| self.wake(name)).is_some()
-    }
-
-    /// Fails an abandoned step that the handler keeps awaiting, because nothing else would ever complete it.
-    fn expire_abandoned_step(&mut self) {
-        let Some(first) = self.abandoned.first_entry() else { return };
-        let deadline = first.get().1;
-        if Instant::now() < deadline {
-            self.wake_at = Some(deadline);
-            return;
-        }
-        let (order, (name, _)) = first.remove_entry();
-        self.decide(&name, order, Err(StepError::abandoned(&name)));
     }
 
     /// Returns whether the handler has anything new to poll.

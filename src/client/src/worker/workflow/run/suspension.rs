@@ -170,6 +170,9 @@ impl Run {
 
     /// Continues with an idle handler for which no outcome is available and no step can start.
     pub(super) fn rest(&mut self, interrupt: Option<Interrupt>) -> Progress {
+        if let Some(progress) = self.expire_abandoned_wait() {
+            return progress;
+        }
         if self.ending.is_none() && !self.can_suspend() {
             return self.keep_running();
         }
@@ -191,7 +194,7 @@ impl Run {
         is_blocked && self.abandoned.is_empty() && !self.is_holding_for_code()
     }
 
-    fn widen_probe(&mut self) -> Progress {
+    pub(super) fn widen_probe(&mut self) -> Progress {
         self.probe = match self.in_flight.first().filter(|_| self.probe.stage == ProbeStage::Inactive) {
             Some(first) => {
                 self.wake(first);
@@ -320,6 +323,14 @@ impl Run {
 }
 
 impl Probe {
+    pub fn is_complete(&self) -> bool {
+        self.stage == ProbeStage::WokeAll
+    }
+
+    pub fn might_have_other_work(&self) -> bool {
+        self.other_work() != OtherWork::Absent
+    }
+
     fn other_work(&self) -> OtherWork {
         let Some(counted) = &self.waker else { return OtherWork::Absent };
         // The probe has one reference, and a combinator has another.
