@@ -108,7 +108,7 @@ func (s *catchUpState) listUnreached() string {
 }
 
 func (s *catchUpState) unreachedError() error {
-	const hint = "deploy code that calls them, and retry the job"
+	const hint = "deploy code that calls them before any new step, and retry the job"
 	return fmt.Errorf("cannot compensate: the handler has not reached the finished steps %s; %s", s.listUnreached(), hint)
 }
 

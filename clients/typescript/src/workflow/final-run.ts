@@ -159,7 +159,8 @@ export class FinalRun {
   failure(): PermanentError {
     const names = listSteps([...new Set([...this.#causes, ...this.#unreached])]);
     const cause = `the handler has not reached the finished steps ${names}`;
-    return new PermanentError(`cannot compensate: ${cause}; deploy code that calls them, and retry the job`);
+    const hint = "deploy code that calls them before any new step, and retry the job";
+    return new PermanentError(`cannot compensate: ${cause}; ${hint}`);
   }
 
   #canBegin({ options, cause }: HeldStep): boolean {

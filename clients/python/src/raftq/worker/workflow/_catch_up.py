@@ -96,7 +96,8 @@ class CatchUp:
 
     def failure(self) -> Fail:
         cause = f"the handler has not reached the finished steps {list_steps(dict.fromkeys(self._causes) | self._unreached)}"
-        return Fail(INVALID_STEP, f"cannot compensate: {cause}; deploy code that calls them, and retry the job", retryable=False)
+        hint = "deploy code that calls them before any new step, and retry the job"
+        return Fail(INVALID_STEP, f"cannot compensate: {cause}; {hint}", retryable=False)
 
 
 def list_steps(names: Collection[str]) -> str:

@@ -85,8 +85,8 @@ impl CatchUp {
 
     fn failure(&self) -> Failure {
         let message = format!(
-            "cannot compensate: the handler has not reached the finished steps {}; deploy code that calls them, and \
-             retry the job",
+            "cannot compensate: the handler has not reached the finished steps {}; deploy code that calls them before \
+             any new step, and retry the job",
             self.list_unreached()
         );
         Failure::permanent(message).with_reason("invalid_step")
