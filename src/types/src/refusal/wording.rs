@@ -116,6 +116,7 @@ fn describe_field(cause: &FieldCause) -> String {
         FieldCause::Malformed { kind } => describe_syntax(*kind).to_owned(),
         FieldCause::NotAllowed { kind } => describe_constraint(*kind),
         FieldCause::InvalidRate { .. } => crate::rate::InvalidRate.to_string(),
+        FieldCause::QueueOutOfScope { queue, allowed } if allowed.is_empty() => describe_revoked_submitter(queue),
         FieldCause::QueueOutOfScope { queue, allowed } => {
             format!("the user who submitted this job cannot access the queue {queue}; allowed queues: {allowed}")
         }
@@ -366,6 +367,7 @@ fn describe_denial(denial: &Denial) -> String {
         Denial::Queue { queue, reach } if **queue == *ALL_QUEUES => {
             format!("this request affects all queues, but this token can access only: {reach}")
         }
+        Denial::Queue { queue, reach } if reach.is_empty() => describe_revoked_submitter(queue),
         Denial::Queue { queue, reach } => {
             format!("this token cannot access the queue {queue}; allowed queues: {reach}")
         }
@@ -379,6 +381,14 @@ fn describe_denial(denial: &Denial) -> String {
     }
 }
 
+/// Only the combined scope of a user without a token for submissions lists no queue.
+fn describe_revoked_submitter(queue: &str) -> String {
+    format!(
+        "the user who submitted this job cannot access the queue {queue} without a valid token with the role submit; \
+         create one for that user, and retry the job"
+    )
+}
+
 /// Completes "the job ..." in the vocabulary for people. The error's details contain the status as the API names it.
 fn predicate(status: Status) -> &'static str {
     match status {
@@ -390,5 +400,19 @@ fn predicate(status: Status) -> &'static str {
         Status::Success => "succeeded",
         Status::Error => "failed",
         Status::Canceled => "was canceled",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn describe_denial_without_any_queue_names_the_submitter() {
+        let denial = Denial::Queue { queue: "pay".into(), reach: "".into() };
+
+        let message = Refusal::Denied(denial).to_string();
+
+        assert!(message.starts_with("the user who submitted this job"), "{message}");
     }
 }
