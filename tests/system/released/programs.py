@@ -100,11 +100,12 @@ def run_python(tree: Path, arguments: list[str]) -> Results:
 
 
 def run_frameworks(tree: Path, arguments: list[str]) -> Results:
+    # One of the tests expects the installed packages next to its directory.
     setup = f"""
         need_postgres
         need_modern_python
         need_virtualenv python-frameworks "$modern_python" "$scripts_lib/../../clients/python/frameworks/requirements.txt"
-        {install_packages("..")}
+        {install_packages("..", "${PWD%/*}/packages")}
         cp ../../../docs/clients/{{django,python-integrations}}.md ..
     """
     return run_pytest(setup, ["-c", os.devnull, "--rootdir=.", *arguments], tree / "clients/python/frameworks")
@@ -118,10 +119,10 @@ def run_snakemake(tree: Path, arguments: list[str]) -> Results:
     return run_pytest(setup, ["-n", "3", "--dist", "worksteal", *arguments], tree / "clients/snakemake")
 
 
-def install_packages(directories: str) -> str:
+def install_packages(directories: str, target: str = "$work/packages") -> str:
     return f"""
-        pip install --quiet --no-index --no-deps --no-build-isolation --target "$work/packages" {directories}
-        export PYTHONPATH=$work/packages:${{PWD%/clients/*}}/scripts/lib
+        pip install --quiet --no-index --no-deps --no-build-isolation --target "{target}" {directories}
+        export PYTHONPATH={target}:${{PWD%/clients/*}}/scripts/lib
     """
 
 

@@ -77,7 +77,7 @@ class History:
                 record["result"] = own_results[name]
 
             is_cancellation = record["status"] == "error" and record.get("reason") == "canceled"
-            self._steps[name] = StoredStep(order, record["type"], is_cancellation, json.dumps(record))
+            self._steps[name] = StoredStep(order, record.get("type", "run"), is_cancellation, json.dumps(record))
             self.size += len(self._steps[name].encoded) + STEP_OVERHEAD_BYTES
             if stored is None or stored.order != order:
                 changed.append(record)
