@@ -12,6 +12,7 @@ import (
 type Client struct {
 	transport      *transport
 	submits        *batcher
+	jobSubmits     jobBatchers
 	waiter         *jobWaiter
 	middleware     []SubmitMiddleware
 	limitWarnings  limitWarnings
@@ -29,7 +30,7 @@ func NewClient(config Config) (*Client, error) {
 	}
 	return &Client{
 		transport:  transport,
-		submits:    &batcher{transport: transport, prepare: prepareMergedSubmission},
+		submits:    newSubmitBatcher(transport, ""),
 		waiter:     &jobWaiter{transport: transport},
 		middleware: slices.Clone(config.Middleware),
 	}, nil

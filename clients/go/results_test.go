@@ -118,7 +118,7 @@ func TestWait_EveryConnectionIsBusy_StillServesANewJob(t *testing.T) {
 	}
 }
 
-func TestSubmit_MemberFromHandler_NamesTheRunningJob(t *testing.T) {
+func TestSubmit_FromHandler_NamesTheRunningJob(t *testing.T) {
 	parents := make(chan string, 2)
 	e, _ := intercepted(t, func(r sentRequest) *http.Response {
 		if r.Method == http.MethodPost && r.URL.Path == "/v1/jobs" {
@@ -131,7 +131,7 @@ func TestSubmit_MemberFromHandler_NamesTheRunningJob(t *testing.T) {
 	assertEqual(t, receive(t, parents), "")
 
 	e.work(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-		_, err := e.client.Submit(ctx, raftq.Spec{Kind: "other", Queue: "other", Groups: []string{"g"}})
+		_, err := e.client.Submit(ctx, raftq.Spec{Kind: "other", Queue: "other"})
 		return "", err
 	})
 	assertEqual(t, receive(t, parents), fmt.Sprint(parent.ID))

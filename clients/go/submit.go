@@ -95,9 +95,6 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 	if len(batch.Jobs) != 1 || batch.Atomic || batch.Once || batch.IdempotencyKey != "" || !batch.Jobs[0].isMergeable() {
 		return c.sendBatch(ctx, batch)
 	}
-	if len(batch.Jobs[0].Groups) > 0 && runningJob(ctx) != "" {
-		return c.sendBatch(ctx, batch)
-	}
 
 	body, err := encodeSpec(batch.Jobs[0])
 	if err != nil {
@@ -106,7 +103,12 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
-	result, err := c.submits.do(ctx, newBatchItem(body))
+	submits := c.submits
+	if job := runningJob(ctx); job != "" {
+		submits = c.jobSubmits.acquire(c.transport, job)
+		defer c.jobSubmits.release(job)
+	}
+	result, err := submits.do(ctx, newBatchItem(body))
 	if err != nil {
 		return nil, err
 	}
@@ -125,11 +127,6 @@ func runningJob(ctx context.Context) string {
 		return strconv.FormatUint(id, 10)
 	}
 	return ""
-}
-
-func prepareMergedSubmission(items []*batchItem) (request, func(*batchResponse)) {
-	body := append(appendArray([]byte(`{"jobs":`), items), '}')
-	return request{method: http.MethodPost, path: "/v1/jobs", body: body}, nil
 }
 
 func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, error) {

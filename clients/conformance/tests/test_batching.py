@@ -45,6 +45,15 @@ def test_concurrent_submits_share_requests(scenario: Scenario) -> None:
     assert len(distinct(scenario.proxy.requests(is_submission))) <= CALLS / 2
 
 
+def test_concurrent_submits_of_a_running_job_share_requests_that_name_it(scenario: Scenario) -> None:
+    driver = scenario.driver(environment={"RAFTQ_JOB_ID": "17"})
+    assert_each_caller_has_own_job(scenario, submit_concurrently(scenario, driver, numbered_submissions(scenario, range(CALLS))))
+
+    requests = scenario.proxy.requests(is_submission)
+    assert len(distinct(requests)) <= CALLS / 2
+    assert {request.headers.get("raftq-parent-job") for request in requests} == {"17"}
+
+
 def test_merged_submits_with_invalid_job_fail_only_that_caller(scenario: Scenario) -> None:
     requests = numbered_submissions(scenario, range(CALLS))
     requests.insert(CALLS // 2, {"op": "submit", "job": scenario.spec(depends=[[10**12, ["success"]]])})

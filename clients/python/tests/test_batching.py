@@ -76,7 +76,7 @@ def submit_from_threads(node: Node, numbers: list[int]) -> list[Any]:
         eventually(lambda: node.mock.requests)
         for number in numbers:
             futures.append(pool.submit(client.submit, args=number))
-            eventually(lambda: len(client._batcher._queue._waiting) == len(futures))
+            eventually(lambda: len(client._batchers.current()._queue._waiting) == len(futures))
         node.gate.set()
     return [future.exception() or future.result().id for future in futures]
 
@@ -143,7 +143,7 @@ def test_threads_in_loops_join_one_batch(node: Node, monkeypatch: pytest.MonkeyP
         eventually(lambda: node.mock.requests)
         pool.submit(submit_each, 1, 3)
         pool.submit(submit_each, 2, 4)
-        eventually(lambda: len(client._batcher._queue._waiting) == 2)
+        eventually(lambda: len(client._batchers.current()._queue._waiting) == 2)
         node.gate.set()
     assert [sorted(batch) for batch in node.batches] == [[1, 2], [3, 4]]
 

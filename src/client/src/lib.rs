@@ -116,12 +116,11 @@ use raftq_common::{
 };
 
 use self::{
-    batcher::Batcher,
     call::AttemptHeaders,
     cluster_guard::{ClusterGuard, RequestPurpose},
     credential_reload::CredentialFiles,
     idempotency::{KeyPool, PooledKey},
-    jobs::{HolderWarnings, LimitWarnings, SubmitMiddleware, SubmitReceipt, Waiter},
+    jobs::{HolderWarnings, LimitWarnings, SubmitBatchers, SubmitMiddleware, Waiter},
     nodes::NodeSelector,
     retry::RetryDecision,
     retry_state::RetryState,
@@ -179,7 +178,7 @@ struct ClientInner {
     nodes: NodeSelector,
     guard: Arc<ClusterGuard>,
     keys: KeyPool,
-    submissions: Batcher<(), SubmitReceipt>,
+    submissions: SubmitBatchers,
     waiter: Waiter,
     limit_warnings: LimitWarnings,
     holder_warnings: HolderWarnings,
@@ -295,7 +294,7 @@ impl Client {
             nodes,
             options,
             keys: KeyPool::default(),
-            submissions: Batcher::default(),
+            submissions: SubmitBatchers::default(),
             waiter: Waiter::default(),
             limit_warnings: LimitWarnings::default(),
             holder_warnings: HolderWarnings::default(),

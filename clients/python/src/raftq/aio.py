@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from . import _endpoints as endpoints
 from ._batching.queue import is_mergeable
+from ._batching.senders import Batchers
 from ._batching.tasks import TaskBatcher
 from ._endpoints import BulkResult
 from ._legacy_calls import acall_with_fallback, may_need_fallback
@@ -133,7 +134,7 @@ class _LoopState(NamedTuple):
     """A client's state in one event loop. Connections and futures work only in the loop that created them."""
 
     idle: deque[_Session]
-    batcher: TaskBatcher
+    batchers: Batchers[TaskBatcher]
     #: Limits the connections of waits that time out together.
     final_checks: asyncio.Semaphore
 
@@ -190,7 +191,7 @@ class Client(PicklableClient):
         if loop not in self._loops:
             for closed in [other for other in list(self._loops) if other.is_closed()]:
                 self._loops.pop(closed, None)
-            self._loops[loop] = _LoopState(deque(), TaskBatcher(self.call), asyncio.Semaphore(FINAL_CHECKS_MAX))
+            self._loops[loop] = _LoopState(deque(), Batchers(TaskBatcher, self.call), asyncio.Semaphore(FINAL_CHECKS_MAX))
         return self._loops[loop]
 
     async def request(self, method: str, path: str, body: object = None, **query: object) -> Any:
@@ -201,7 +202,7 @@ class Client(PicklableClient):
         """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
         encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
         if idempotency_key is None and is_mergeable(encodable):
-            submitted = await self._loop_state().batcher.submit(encodable, self.timeout)
+            submitted = await self._loop_state().batchers.current().submit(encodable, self.timeout)
         else:
             submitted = await self.call(endpoints.submit(encodable).with_key(idempotency_key))
         return self._submitted(submitted)

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 from . import _endpoints as endpoints
 from ._base_client import BaseClient, flush_deferred_jobs
 from ._batching.queue import is_mergeable
+from ._batching.senders import Batchers
 from ._batching.threads import ThreadBatcher
 from ._endpoints import BulkResult
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
@@ -82,14 +83,14 @@ class Client(BaseClient, PicklableClient):
         BaseClient.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
         PicklableClient.__init__(self, self._nodes.given, ca, token, token_file, user, timeout)
         self._hooks = SubmitHooks()
-        self._batcher = ThreadBatcher(self.call)
+        self._batchers = Batchers(ThreadBatcher, self.call)
         self._waiter = SharedWaiter(self.session)
         self.functions = FunctionRegistry(self, encode, Application(defaults, queue_settings))
 
     def _forget_parent(self) -> None:
         """Also discards the calls that the parent process has queued."""
         super()._forget_parent()
-        self._batcher = ThreadBatcher(self.call)
+        self._batchers = Batchers(ThreadBatcher, self.call)
 
     @property
     def servers(self) -> str:
@@ -114,8 +115,9 @@ class Client(BaseClient, PicklableClient):
         encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
         flush_deferred_jobs.get()()  # Another thread might send this job.
         self._reset_after_fork()
-        if idempotency_key is None and self._is_remote and not self._batcher.is_reentered and is_mergeable(encodable):
-            return self._submitted(self._batcher.submit(encodable, self.timeout))
+        batcher = self._batchers.current()
+        if idempotency_key is None and self._is_remote and not batcher.is_reentered and is_mergeable(encodable):
+            return self._submitted(batcher.submit(encodable, self.timeout))
         return self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
     def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:

@@ -33,6 +33,34 @@ interface Entry {
   reject(error: unknown): void;
 }
 
+/** A request can name only one job as its sender, so each running job has its own batcher while it has calls in progress. */
+export class SubmitBatchers {
+  readonly #outsideJobs: SubmitBatcher;
+  readonly #ofJobs = new Map<number, { batcher: SubmitBatcher; calls: number }>();
+
+  constructor(
+    private readonly transport: Transport,
+    private readonly timeoutMs: number,
+  ) {
+    this.#outsideJobs = new SubmitBatcher(transport, timeoutMs);
+  }
+
+  submit(spec: string, signal: AbortSignal | undefined, parentJob: number | undefined): Promise<SubmitResult> {
+    if (parentJob === undefined) return this.#outsideJobs.submit(spec, signal);
+
+    const sender = this.#ofJobs.get(parentJob) ?? {
+      batcher: new SubmitBatcher(this.transport, this.timeoutMs, parentJob),
+      calls: 0,
+    };
+    this.#ofJobs.set(parentJob, sender);
+    sender.calls += 1;
+    return sender.batcher.submit(spec, signal).finally(() => {
+      sender.calls -= 1;
+      if (sender.calls === 0) this.#ofJobs.delete(parentJob);
+    });
+  }
+}
+
 export class SubmitBatcher {
   readonly #clock: QueueClock;
   #queue: Entry[] = [];
@@ -42,6 +70,7 @@ export class SubmitBatcher {
   constructor(
     private readonly transport: Transport,
     timeoutMs: number,
+    private readonly parentJob?: number,
   ) {
     this.#clock = new QueueClock(timeoutMs);
   }
@@ -109,7 +138,8 @@ export class SubmitBatcher {
   }
 
   async #deliver(batch: Entry[]): Promise<void> {
-    const call = new Call("POST", "/v1/jobs", { body: `{"jobs":[${batch.map((entry) => entry.spec).join(",")}]}` });
+    const body = `{"jobs":[${batch.map((entry) => entry.spec).join(",")}]}`;
+    const call = new Call("POST", "/v1/jobs", { body, parentJob: this.parentJob });
     for (let waiting = batch; waiting.length > 0; waiting = waiting.filter((entry) => !entry.settled)) {
       const deadline = Math.min(...waiting.map((entry) => entry.deadline));
       try {

@@ -7,7 +7,7 @@ import { runMiddleware } from "../middleware.js";
 import { runningJobId } from "../running-job.js";
 import { Call } from "../transport/call.js";
 import { errorFromWire, type SubmitResult, type Submitted } from "../wire.js";
-import { SubmitBatcher } from "./batcher.js";
+import { SubmitBatchers } from "./batcher.js";
 import {
   createDraft,
   encodeDraft,
@@ -38,21 +38,20 @@ interface BatchItem {
 
 export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
-  readonly #batcher: SubmitBatcher;
+  readonly #batchers: SubmitBatchers;
   readonly #warnings = new SubmitWarnings();
 
   constructor(private readonly api: Api) {
-    this.#batcher = new SubmitBatcher(api.transport, api.timeoutMs);
+    this.#batchers = new SubmitBatchers(api.transport, api.timeoutMs);
   }
 
   submit<Result>(request: JobRequest<Result>, settings: WriteSettings): Promise<Job<Result>> {
     const { idempotencyKey } = settings;
     return this.#prepareOne({ operation: "submit", idempotencyKey }, request, async (draft) => {
       const spec = encodeDraft(draft);
-      const joinsBatch = Boolean(draft.groups?.length) && runningJobId() !== undefined;
       const [result] =
-        idempotencyKey === undefined && !joinsBatch && isMergeable(draft)
-          ? [await this.#batcher.submit(spec, settings.signal)]
+        idempotencyKey === undefined && isMergeable(draft)
+          ? [await this.#batchers.submit(spec, settings.signal, runningJobId())]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
       return this.#toJob<Result>(result, draft);

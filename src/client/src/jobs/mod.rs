@@ -24,5 +24,5 @@ pub use results::{JobOutcome, ResultError, Results};
 pub use schedule::{Schedule, ScheduleInfo};
 pub use signal::UniqueSignal;
 pub use submit::{Batch, Submit};
-pub(crate) use submit::{SubmitMiddleware, SubmitReceipt};
+pub(crate) use submit::{SubmitBatchers, SubmitMiddleware};
 pub(crate) use waiter::{OUTAGE_PAUSE, Waiter, is_outage};

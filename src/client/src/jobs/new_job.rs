@@ -285,10 +285,7 @@ impl<Target> NewJob<Target> {
         let mut dependencies = spec.depends.iter().chain(spec.ops.iter().flatten().flat_map(|op| &op.depends));
         // The cluster plans a request as a whole, so the other policies would not see the preceding jobs' effects.
         let keeps_holder = spec.on_conflict.is_none_or(|policy| policy == OnConflict::Keep);
-        // A request names the running job that sends it, which matters only to the members of groups.
-        let joins_batch = !spec.groups.is_empty() && crate::running_job::current().is_some();
         key.is_none()
-            && !joins_batch
             && keeps_holder
             && spec.batch_name.is_none()
             && dependencies.all(|depends| matches!(depends.on, JobRef::Id(_)))

@@ -1,6 +1,10 @@
 //! Submits single jobs, which are merged automatically, and explicit batches.
 
-use std::{marker::PhantomData, sync::Arc};
+use std::{
+    collections::HashMap,
+    marker::PhantomData,
+    sync::{Arc, Mutex, PoisonError, Weak},
+};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -22,6 +26,23 @@ use crate::{
 
 pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;
 
+type SubmitBatcher = Batcher<(), SubmitReceipt>;
+
+/// A request can name only one job as its sender, so each running job has its own batcher while it has calls in progress.
+#[derive(Default)]
+pub(crate) struct SubmitBatchers {
+    outside_jobs: Arc<SubmitBatcher>,
+    of_jobs: Mutex<HashMap<u64, Weak<SubmitBatcher>>>,
+}
+
+/// The merged submissions of one sender.
+#[derive(Clone)]
+struct SubmitRoute {
+    client: Client,
+    sender: Option<u64>,
+    batcher: Arc<SubmitBatcher>,
+}
+
 /// Makes a [`NewJob`] awaitable. `T` is the type of the job's result.
 pub struct Submit<T> {
     client: Client,
@@ -38,7 +59,7 @@ pub struct Batch {
     key: Option<Arc<str>>,
 }
 
-pub(crate) struct SubmitReceipt {
+struct SubmitReceipt {
     id: JobId,
     outcome: SubmitOutcome,
 }
@@ -133,7 +154,9 @@ impl Client {
     async fn submit_one(&self, job: NewJob) -> Result<SubmitReceipt, ClientError> {
         if job.can_merge() {
             let item = serde_json::to_vec(&job.into_spec()?).map_err(|error| encoding_error("the job", &error))?;
-            return batcher::send(self, Bytes::from(item), None, self.deadline()).await;
+            let sender = running_job::current();
+            let route = SubmitRoute { client: self.clone(), sender, batcher: self.shared.submissions.of(sender) };
+            return batcher::send(&route, Bytes::from(item), None, self.deadline()).await;
         }
         let key = job.key();
         let request = JobBatch { jobs: vec![job.into_spec()?], ..JobBatch::default() };
@@ -172,23 +195,39 @@ impl Client {
     }
 }
 
-impl BatchRoute for Client {
+impl SubmitBatchers {
+    fn of(&self, sender: Option<u64>) -> Arc<SubmitBatcher> {
+        let Some(job) = sender else { return Arc::clone(&self.outside_jobs) };
+        let mut batchers = self.of_jobs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(batcher) = batchers.get(&job).and_then(Weak::upgrade) {
+            return batcher;
+        }
+
+        let batcher = Arc::default();
+        batchers.retain(|_, other| other.strong_count() > 0);
+        batchers.insert(job, Arc::downgrade(&batcher));
+        batcher
+    }
+}
+
+impl BatchRoute for SubmitRoute {
     type Attachment = ();
     type Reply = SubmitReceipt;
 
     fn client(&self) -> &Client {
-        self
+        &self.client
     }
 
-    fn batcher(&self) -> &Batcher<(), SubmitReceipt> {
-        &self.shared.submissions
+    fn batcher(&self) -> &SubmitBatcher {
+        &self.batcher
     }
 
     async fn send(&self, request: BatchRequest<()>) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
         let mut body = batcher::begin_object("jobs", &request.items);
         body.push(b'}');
-        let call = self.endpoint(SubmitJobs).encoded_body(body).deadline(request.deadline);
-        self.send_submission(call.with_key(request.key)).await
+        let call = self.client.endpoint(SubmitJobs).encoded_body(body).deadline(request.deadline);
+        let call = call.map_call(|call| call.sent_by_job(self.sender));
+        self.client.send_submission(call.with_key(request.key)).await
     }
 }
 

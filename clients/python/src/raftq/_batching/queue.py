@@ -12,7 +12,6 @@ from typing import Any, Protocol
 
 from .. import _endpoints as endpoints
 from .._endpoints import Submitted
-from .._running_job import parent_header
 from .._transport.clock import now
 from .._transport.retry import PAUSE_MAX_S, IdempotencyKeys
 from .._wire.request import Request, to_json
@@ -50,8 +49,6 @@ def is_mergeable(spec: Mapping[str, Any]) -> bool:
     """
     if not REQUEST_FIELDS.isdisjoint(spec) or spec.get("on_conflict") not in (None, "keep"):
         return False
-    if spec.get("groups") and parent_header():
-        return False  # The request must name the running job.
     try:
         targets = [dependency[0] for part in (spec, *(spec.get("ops") or ())) for dependency in part.get("depends") or ()]
     except (TypeError, LookupError, AttributeError):
