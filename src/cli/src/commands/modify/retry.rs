@@ -143,7 +143,7 @@ async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> 
     let Some((id, workflow)) = summarize_single_job(context, selection).await? else { return Ok(None) };
     Ok(workflow.stored_failure.filter(|_| !workflow.compensating).map(|step| {
         format!(
-            "this retry replays the stored failure of step {step}; once the job has failed, `raftq show {id}` lists \
+            "this retry only replays the stored failure of step {step}; once the job has failed, `raftq show {id}` lists \
              what `raftq retry {id} --from STEP` discards for each step"
         )
     }))
