@@ -254,7 +254,7 @@ impl EventRing {
             second.posted += u64::from(event.kind == POSTED);
             second.ended += u64::from(event.kind == FINISHED);
         }
-        self.failures += u64::from(matches!(event.about, EventSubject::Job { state: Some(JobState::Failed), .. }));
+        self.failures += u64::from(is_new_failure(&event.about));
 
         self.events.push_back(event);
         if self.events.len() > EVENTS_MAX
@@ -267,6 +267,11 @@ impl EventRing {
 
 const POSTED: &str = "posted";
 const FINISHED: &str = "finished";
+
+/// A failed job that awaits a retry has a second event when it finishes, as with `--finish-failed-after`.
+fn is_new_failure(subject: &EventSubject) -> bool {
+    matches!(subject, EventSubject::Job { was, state: Some(JobState::Failed), .. } if *was != Some(Status::Buried))
+}
 
 /// Whether the batch has, or may have, any event for clients.
 pub(super) fn has_events(batch: &AppliedBatch) -> bool {
@@ -418,6 +423,20 @@ mod tests {
             events.add(&batch);
             assert_eq!(events.failed_job_count(), expected, "{status:?}, {state:?}");
         }
+    }
+
+    #[test]
+    fn finishing_failed_job_counts_no_second_failure() {
+        let events = EventLog::default();
+        let mut batch = batch(1, 1..2);
+        for (was, status) in [(Status::Running, Status::Buried), (Status::Buried, Status::Error)] {
+            let change = Effect::Changed { job: JobId(1), queue: "q".into(), was, status, state: JobState::Failed };
+            batch.entries[0].effects.push(change);
+        }
+
+        events.add(&batch);
+
+        assert_eq!(events.failed_job_count(), 1);
     }
 
     #[test]
