@@ -12,7 +12,7 @@ use serde_json::json;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
-    job_changes::{RequiredSelector, report::note_predicted_rejections, sparing},
+    job_changes::{RequiredSelector, ended_callbacks, report::note_predicted_rejections, sparing},
     output::{error_messages, summary::bulk_summary},
     parse::selector::SelectorArgs,
     requests::{legacy, lookup, resolve_selector},
@@ -58,6 +58,10 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     if context.output.is_json() {
         context.output.json(&json!({ "results": results }))?;
     }
+
+    let originals: Vec<u64> = results.iter().filter(|result| result.ok).map(|result| result.of.0).collect();
+    Box::pin(ended_callbacks::note_after_rerun(context, &originals)).await;
+
     // An error that is not specific to a job, such as a full queue, has its own exit code.
     let exit = ExitKind::ok_if(results.iter().all(|result| result.ok));
     Ok(stopped_by.map_or(exit, |error| exit_for_code(&error.code)))

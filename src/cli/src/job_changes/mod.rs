@@ -2,6 +2,7 @@
 //! `report` prints the results.
 
 mod action;
+pub mod ended_callbacks;
 pub mod failed_workflows;
 mod operation;
 mod prompt;

@@ -10,7 +10,7 @@ use raftq_api::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    job_changes::{JobAction, Operation, RequiredSelector, apply, report},
+    job_changes::{JobAction, Operation, RequiredSelector, apply, ended_callbacks, report},
     output::restarts,
     parse::{
         selector::{Period, SelectorArgs},
@@ -76,6 +76,16 @@ pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
     let select = args.into_selector();
     lookup::check_selection(context, &select.selection).await?;
 
+    if select.dry_run {
+        return Box::pin(retry_selected(context, select, from)).await;
+    }
+    let ended = Box::pin(ended_callbacks::read_ended_members(context, &select.selection)).await;
+    let exit = Box::pin(retry_selected(context, select, from)).await?;
+    Box::pin(ended_callbacks::note_after_retry(context, &ended)).await;
+    Ok(exit)
+}
+
+async fn retry_selected(context: &CliContext, select: RequiredSelector, from: Option<String>) -> CliResult {
     if let Some(step) = from {
         return Box::pin(retry_from(context, &select, &step)).await;
     }
