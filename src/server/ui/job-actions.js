@@ -107,7 +107,13 @@ export function actionButtons(jobs, onConfirmed) {
 export async function rerun(job) {
   /** @type {{ id: number }} */
   const { id } = await ask(`/v1/jobs/${job.id}/rerun`, "POST", {});
-  done(`Job ${job.id} resubmitted as job ${id}.`, { href: jobHref(id) });
+  // The rerun has been applied, so a failed lookup must not look like its failure.
+  const callbacks = await findEndedCallbacks([job]).catch(() => []);
+  const hint =
+    callbacks.length > 0
+      ? ` These callbacks of the same groups could not run, so retry them separately: ${idsOf(callbacks).join(", ")}.`
+      : "";
+  done(`Job ${job.id} resubmitted as job ${id}.${hint}`, { href: jobHref(id) });
   refreshSoon();
 }
 
