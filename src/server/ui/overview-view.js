@@ -106,7 +106,7 @@ function tiles(counts, { queues }, backlogs) {
     ["scheduled", counts.scheduled > 0 ? "start at a set time" : "none"],
     ["retrying", counts.retrying > 0 ? inQueues("retrying") : "none"],
     ["running", inQueues("running")],
-    ["failed", counts.failed > 0 ? "unresolved" : "none unresolved"],
+    ["failed", counts.failed > 0 ? "not yet archived" : "none"],
     ["on_hold", counts.on_hold > 0 ? "will not start on their own" : "none"],
     ["succeeded", perMinute >= 1 ? `${digits(Math.round(perMinute))}/min, 10-min average` : "not yet archived"],
   ];
