@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{
     Cluster, Session, bash,
-    views::{assert_view, on_terminal, piped},
+    views::{assert_view, on_terminal, piped, piped_with_note},
 };
 
 /// Starts a cluster with the group `night`, in which job 1 failed, job 2 waits for job 1, job 3 waits for job 2, job 4
@@ -56,6 +56,19 @@ fn show_limit_on_terminal_names_its_holder() {
 
     assert_view(&cluster, "limit show db", &["db 1 1 unlimited full\n", "Held by job 1\n"]);
     assert!(!piped(&cluster, "limit show db").contains("Held"));
+}
+
+#[test]
+fn repair_member_names_the_canceled_callback_of_its_group() {
+    let cluster = Cluster::of_one();
+    for (member, verb) in [(1, "retry"), (3, "rerun")] {
+        piped(&cluster, &format!("submit -q unserved -g {verb} -- true"));
+        piped(&cluster, &format!("submit -d group:{verb}:succeeded -- true"));
+        piped(&cluster, &format!("cancel {member}"));
+        Session::new(&cluster, "default").wait_status(member + 1, "canceled");
+
+        piped_with_note(&cluster, &format!("{verb} {member}"), &format!("could not run: {};", member + 1));
+    }
 }
 
 #[test]
