@@ -68,7 +68,7 @@ async fn note_callbacks(context: &CliContext, members: &[JobJson]) {
     let Some(oldest) = members.iter().map(JobJson::id).min() else { return };
 
     // One scan finds the callbacks of any number of groups, which would not fit into a filter.
-    let fields = [Field::Id, Field::Status, Field::Reasons, Field::FailReason, Field::ReplacedBy, Field::Ops];
+    let fields = [Field::Id, Field::Status, Field::Reasons, Field::FailReason, Field::Ops];
     let query = JobListQuery {
         after: Some(oldest.to_string()),
         status: Some(JobStatus::join(&[JobStatus::Canceled, JobStatus::Error])),
@@ -98,7 +98,7 @@ fn select_callbacks(members: &[JobJson], candidates: &[JobJson]) -> BTreeSet<u64
 
     candidates
         .iter()
-        .filter(|job| ended_by_dependency(job) && job.typed.replaced_by.is_none() && waits_for_any(job, &targets))
+        .filter(|job| ended_by_dependency(job) && waits_for_any(job, &targets))
         .map(JobJson::id)
         .filter(|id| !known.contains(id))
         .collect()
