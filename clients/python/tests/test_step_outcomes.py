@@ -140,7 +140,7 @@ def test_step_that_asyncio_timed_out_never_runs_again(flows: Flows) -> None:
     assert statuses(pending.job)["card"] == "abandoned"
 
 
-@pytest.mark.parametrize(("later_timeout_s", "expected"), [(None, "abandoned"), (0.3, "timed out")])
+@pytest.mark.parametrize(("later_timeout_s", "expected"), [(None, "abandoned"), (0.3, "timed out")], ids=["idle", "timer"])
 def test_replay_of_abandoned_wait_allows_its_duration_only_for_a_timer(
     flows: Flows, monkeypatch: pytest.MonkeyPatch, later_timeout_s: float | None, expected: str
 ) -> None:
