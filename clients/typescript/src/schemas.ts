@@ -659,6 +659,7 @@ export type Grant = {
     received?: number;
     unread?: string[];
   };
+  schedule?: string;
   started?: boolean;
 };
 
@@ -1260,6 +1261,7 @@ export type PlanResponse = {
   other_schedule?: string;
   reset: boolean;
   rows: RowPlan[];
+  run_at?: number;
   run_has_succeeded?: boolean;
 };
 

@@ -138,4 +138,5 @@ fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
     session.call(Call::new(Method::PATCH, &format!("/v1/jobs/{id}")).json(&json!({"name": "edited"}))).ok();
     let claimed = session.post("/v1/claim", &json!({"worker": {"id": "tester"}, "ids": [id]})).ok();
     assert_eq!(claimed["jobs"][0]["job"]["scheduled_at"], schedule["last"]["slot_at"]);
+    assert_eq!(claimed["jobs"][0]["schedule"], "report");
 }

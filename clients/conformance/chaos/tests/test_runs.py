@@ -198,8 +198,8 @@ def run_table(terminal, rows, *options, group=None, **settings):
     terminal.run("submit", *table, stdin="\n".join(["id", *rows]), **settings)
 
 
-def submit_publisher(terminal, identity, group=None, in_job=None):
-    job = ["--group", f"{terminal.name}.publish", "--queue", terminal.name, "--kind", "publish"]
+def submit_publisher(terminal, identity, group=None, in_job=None, *, prunes=False):
+    job = ["--group", f"{terminal.name}.publish", "--queue", terminal.name, "--kind", "publish", *["--prune"] * prunes]
     options = ["--args", json.dumps(terminal.name), identity, f"--depends=group:{group or terminal.name}:success"]
     return int(terminal.run("submit", *job, *options, in_job=in_job))
 
@@ -327,6 +327,35 @@ def test_script_by_hand_names_its_callback_from_before_a_night(node, terminal):
     run_table(terminal, "ac", "--prune")
 
     assert f"can release 1 waiting job of an earlier batch ({earlier})" in terminal.last_notes
+
+
+def test_script_by_hand_names_the_time_of_the_night_that_it_changes(node, terminal):
+    add_schedule(node, terminal, "--cron", "@daily", "--paused")
+    for day in (10, 20):
+        backfill(node, terminal, day, day)
+        [run] = claim(terminal, "run")
+        run_table(terminal, "a", "--prune", in_job=run["job"]["id"])
+        end(terminal, [run])
+        work(terminal, "failure")
+
+    run_table(terminal, "b", "--prune")
+
+    # The CLI prints the local date.
+    assert re.search(rf"changes a run of schedule `{terminal.name}` \(1970-01-2[01] ", terminal.last_notes)
+
+
+def test_callback_by_hand_replaces_that_of_a_failed_night_only_with_prune(node, terminal):
+    start_night(node, terminal, partial(run_table, terminal, "a", "--prune"), "--key=publish")
+    work(terminal, "failure")
+    run_table(terminal, "b", "--prune")
+
+    by_hand = submit_publisher(terminal, "--key=publish")
+    assert "even its job with this key stays and can still run" in terminal.last_notes
+
+    assert submit_publisher(terminal, "--key=publish", prunes=True) == by_hand
+    work(terminal)
+    assert publish(terminal) == [by_hand]
+    assert run_states(node, terminal) == ["succeeded"]
 
 
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):

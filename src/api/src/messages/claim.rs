@@ -294,6 +294,8 @@ super::messages! {
     } adds {
         /// Present if the calls of this run can have a `receipt`.
         pub replay: Option<ReplayState>,
+        /// The schedule that submitted the job. Absent for other jobs.
+        pub schedule: Option<Arc<str>>,
     }
 }
 

@@ -70,6 +70,8 @@ super::messages! {
         pub in_run: Option<bool>,
         /// The schedule whose run owns that batch, if the request is from outside the run.
         pub other_schedule: Option<Arc<str>>,
+        /// That run's scheduled time, or else when it was triggered, in milliseconds since 1970.
+        pub run_at: Option<u64>,
         /// Whether that run has succeeded. Omitted if false.
         pub run_has_succeeded: Option<bool>,
         /// Whether keyed jobs have submitted members of that batch. Omitted if false.

@@ -105,6 +105,7 @@ fn granted_job(
             && parts.job.lease_phase() != Some(LeasePhase::Reserved),
         error: None,
     });
+    grant.schedule.clone_from(&spec.schedule);
     if grant.job.step_outcomes {
         grant.replay = history.replay_state(rows, &parts.job);
     }

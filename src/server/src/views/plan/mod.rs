@@ -113,6 +113,7 @@ impl<'a> Planner<'a> {
         if let Some(run) = &self.table.other_run {
             let summary = self.view.step(|state, rows| state.schedule_run(rows, run.job));
             response.other_schedule = Some(run.schedule.clone());
+            response.run_at = summary.as_ref().map(|run| run.slot.unwrap_or(run.submitted_at).0);
             response.run_has_succeeded = summary.is_some_and(|run| run.state == JobState::Succeeded).then_some(true);
         }
 

@@ -65,10 +65,10 @@ pub struct KeyedPlan {
     pub rows: Vec<RowPlan>,
     /// The groups that need a new batch, because the current one was reset, would count deleted jobs or is a run's.
     pub new_batches: BTreeSet<Arc<str>>,
-    /// The schedule of each run whose batch the submission leaves for a new one, by group.
-    bypassed_runs: BTreeMap<Arc<str>, Arc<str>>,
+    /// A description of each run whose batch the submission leaves for a new one, by group.
+    bypassed_runs: BTreeMap<Arc<str>, String>,
     /// The same for the runs whose batches it continues.
-    joined_runs: BTreeMap<Arc<str>, Arc<str>>,
+    joined_runs: BTreeMap<Arc<str>, String>,
     /// Whether a run has taken over the first group since these rows were last submitted.
     follows_run: bool,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.

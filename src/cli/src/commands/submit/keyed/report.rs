@@ -149,6 +149,11 @@ impl KeyedPlan {
                 Some(other) => format!(
                     "the group's callbacks also receive the jobs of {other}, so if that is another project, use another group"
                 ),
+                None if self.list.kind == KeyKind::Job && self.joined_runs.contains_key(group) => {
+                    "a run has its own keys, so even its job with this key stays and can still run; to remove the \
+                     group's other named jobs, add --prune"
+                        .to_owned()
+                }
                 // Named jobs often share a group, and with --prune, each would remove the others.
                 None if self.list.kind == KeyKind::Job => "jobs with other keys stay in the batch".to_owned(),
                 None if !self.namesakes(jobs).is_empty() => {
