@@ -144,6 +144,26 @@ async def async_tenant():
     return tenant.get()
 """
 
+NIGHTLY = """
+import sys
+
+@task
+def bad_part():
+    raise ValueError
+
+@task
+def nightly(how):
+    if how == "subprocess":
+        subprocess.run([sys.executable, "-c", f"import {__name__} as tasks; tasks.bad_part.delay()"], check=True)
+    else:
+        with concurrent.futures.ThreadPoolExecutor(1) as pool:
+            pool.submit(bad_part.delay).result()
+
+@task
+def exported_job():
+    return os.environ.get("RAFTQ_JOB_ID")
+"""
+
 LOGGER_CONFIG = """
 import logging.config
 logging.config.dictConfig({
@@ -262,6 +282,37 @@ def test_context_and_directory_changes_do_not_reach_next_job(app: App, tmp_path:
     tenant, directory = tasks.pollute.delay().get(60)
     assert tenant is None
     assert mode or os.path.samefile(directory, tmp_path), "only threads share a working directory"
+
+
+def run_nightly(tasks: Any, name: str, how: str) -> None:
+    tasks.client.set_schedule(name, tasks.nightly.spec(how), cron="@yearly")
+    assert tasks.client.run_schedule(name).wait(60).status == "success"
+
+
+@pytest.mark.parametrize("how", ["pool", "subprocess"])
+def test_failed_job_from_a_thread_or_subprocess_fails_the_run(app: App, queue: str, how: str) -> None:
+    tasks = app.load(NIGHTLY)
+    app.start()
+
+    run_nightly(tasks, queue, how)
+
+    def run_states() -> list[str]:
+        return [run["state"] for schedule in tasks.client.schedules() if schedule["name"] == queue for run in schedule["runs"]]
+
+    eventually(lambda: run_states() == ["failed"])
+    assert tasks.exported_job.delay().get(60) is None
+    tasks.client.remove_schedule(queue)
+
+
+def test_scheduled_job_that_submits_from_a_pool_warns_once_with_threads(app: App, queue: str) -> None:
+    tasks = app.load(NIGHTLY)
+    app.start("--threads")
+
+    for _ in range(2):
+        run_nightly(tasks, queue, "pool")
+
+    assert app.stop().count("that run's outcome omits them") == 1
+    tasks.client.remove_schedule(queue)
 
 
 @pytest.mark.parametrize(("mode", "how"), [((), "direct"), (("--threads",), "id"), (("--threads",), "group")])

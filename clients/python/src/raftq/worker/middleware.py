@@ -15,7 +15,7 @@ from contextlib import (
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, Union
 
-from .._running_job import running_job
+from .._running_job import identify
 from .coroutine_watch import CoroutineWatch
 from .task import Task
 
@@ -79,13 +79,13 @@ class Pipeline:
     def _run(self, handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None) -> Any:
         for variable, value in self.variables.items():
             variable.set(value)
-        running_job.set(task.id)
 
-        awaiter = Awaiter(owns_process=self.owns_process)
-        try:
-            self._call_inside(iter(self._hooks), handle, task, watch, awaiter)
-        finally:
-            awaiter.close()
+        with identify(task.id, is_scheduled="schedule" in task.claimed, owns_process=self.owns_process):
+            awaiter = Awaiter(owns_process=self.owns_process)
+            try:
+                self._call_inside(iter(self._hooks), handle, task, watch, awaiter)
+            finally:
+                awaiter.close()
         return task.result
 
     def _call_inside(
