@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import os
 import pathlib
+import re
 import subprocess
 from typing import Any
 
@@ -160,8 +161,8 @@ def nightly(how):
             pool.submit(bad_part.delay).result()
 
 @task
-def exported_job():
-    return os.environ.get("RAFTQ_JOB_ID")
+def exported():
+    return subprocess.check_output("echo $RAFTQ_JOB_ID $RAFTQ_SCHEDULED_AT", shell=True, text=True).split()
 """
 
 LOGGER_CONFIG = """
@@ -300,7 +301,20 @@ def test_failed_job_from_a_thread_or_subprocess_fails_the_run(app: App, queue: s
         return [run["state"] for schedule in tasks.client.schedules() if schedule["name"] == queue for run in schedule["runs"]]
 
     eventually(lambda: run_states() == ["failed"])
-    assert tasks.exported_job.delay().get(60) is None
+    tasks.client.remove_schedule(queue)
+
+
+def test_subprocess_of_a_scheduled_job_has_its_id_and_time_but_the_next_has_neither(app: App, queue: str) -> None:
+    tasks = app.load(NIGHTLY)
+    app.start()
+    tasks.client.set_schedule(queue, tasks.exported.spec(), cron="@yearly")
+
+    job = tasks.client.run_schedule(queue).wait(60)
+
+    job_id, time = job.result
+    assert job_id == str(job.id)
+    assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", time)
+    assert tasks.exported.delay().get(60) == []
     tasks.client.remove_schedule(queue)
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import logging
 import os
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
+from datetime import datetime
 
-VARIABLE = "RAFTQ_JOB_ID"
+JOB_VARIABLE = "RAFTQ_JOB_ID"
+TIME_VARIABLE = "RAFTQ_SCHEDULED_AT"
 
 log = logging.getLogger("raftq")
 
@@ -31,31 +33,39 @@ _process = _ProcessJobs()
 
 
 @contextmanager
-def identify(job_id: int, *, is_scheduled: bool, owns_process: bool) -> Iterator[None]:
-    """Makes the job the sender of the submissions from the current context, and from the whole process if it owns that."""
-    running_job.set(job_id)
-    if not owns_process:
-        if is_scheduled:
-            _process.scheduled.add(job_id)
-        try:
-            yield
-        finally:
-            _process.scheduled.discard(job_id)
-        return
+def identify(job_id: int, run_at: datetime | None, *, owns_process: bool) -> Iterator[None]:
+    """Makes the job the sender of the submissions from the current context, and from the whole process if it owns that.
 
-    # glibc never frees the values of a variable, so exporting the ID of every job would leak memory at the job rate.
-    inherited = os.environ.get(VARIABLE) if is_scheduled else None
-    if is_scheduled:
-        os.environ[VARIABLE] = str(job_id)
-    _process.sole = job_id
+    `run_at` is the scheduled time of a schedule's job, and None for any other job.
+    """
+    running_job.set(job_id)
+    inherited: dict[str, str | None] = {}
+    if owns_process:
+        _process.sole = job_id
+        # glibc never frees the values of a variable, so exporting the ID of every job would leak memory at the job rate.
+        if run_at is not None:
+            inherited = _export({JOB_VARIABLE: str(job_id), TIME_VARIABLE: run_at.strftime("%Y-%m-%dT%H:%M:%SZ")})
+    elif run_at is not None:
+        _process.scheduled.add(job_id)
+
     try:
         yield
     finally:
-        _process.sole = None
-        if inherited is not None:
-            os.environ[VARIABLE] = inherited
-        elif is_scheduled:
-            os.environ.pop(VARIABLE, None)
+        if owns_process:
+            _process.sole = None
+        _process.scheduled.discard(job_id)
+        _export(inherited)
+
+
+def _export(variables: Mapping[str, str | None]) -> dict[str, str | None]:
+    """Sets or removes environment variables, and returns their previous values."""
+    previous = {name: os.environ.get(name) for name in variables}
+    for name, value in variables.items():
+        if value is None:
+            os.environ.pop(name, None)
+        else:
+            os.environ[name] = value
+    return previous
 
 
 def parent_header() -> str:
@@ -69,5 +79,5 @@ def parent_header() -> str:
             "`contextvars.copy_context().run`"
         )
 
-    job_id = str(handled_job or os.environ.get(VARIABLE, ""))
+    job_id = str(handled_job or os.environ.get(JOB_VARIABLE, ""))
     return f"raftq-parent-job: {job_id}\r\n" if job_id.isascii() and job_id.isdigit() else ""

@@ -80,7 +80,8 @@ class Pipeline:
         for variable, value in self.variables.items():
             variable.set(value)
 
-        with identify(task.id, is_scheduled="schedule" in task.claimed, owns_process=self.owns_process):
+        run_at = task.scheduled_at if "schedule" in task.claimed else None
+        with identify(task.id, run_at, owns_process=self.owns_process):
             awaiter = Awaiter(owns_process=self.owns_process)
             try:
                 self._call_inside(iter(self._hooks), handle, task, watch, awaiter)
