@@ -19,7 +19,7 @@ pub(super) fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) 
     let mut remaining = Vec::new();
     for run in jobs.chunk_by(|job, next| next.0 - job.0 == 1) {
         if run.len() >= RANGE_JOBS_MIN {
-            delete_range(run[0], JobId(run[0].0 + run.len() as u64), store, batch)?;
+            delete_run(run, store, batch)?;
         } else {
             remaining.extend_from_slice(run);
         }
@@ -29,13 +29,19 @@ pub(super) fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) 
     neighbors.try_for_each(|jobs| delete_individually(jobs, store, batch))
 }
 
-/// Deletes the rows of the jobs from `first` up to, but not including, `end`.
-fn delete_range(first: JobId, end: JobId, store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
+/// Deletes the rows of jobs with consecutive IDs.
+fn delete_run(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
+    let end = JobId(jobs[0].0 + jobs.len() as u64);
     for &(family, kind, ownership) in KINDS {
-        let start = prefix(kind, first);
-        let end = prefix(kind, end);
-        if !matches!(ownership, RowOwnership::Independent) && store.has_keys(family, &start, &end)? {
-            batch.delete_range(family, &start, &end);
+        let keys = prefix(kind, jobs[0])..prefix(kind, end);
+        if matches!(ownership, RowOwnership::Independent) || !store.has_keys(family, &keys.start, &keys.end)? {
+            continue;
+        }
+
+        if store.fits_range_tombstone(family, &keys) {
+            batch.delete_range(family, &keys.start, &keys.end);
+        } else {
+            delete_prefixes(family, &prefixes(kind, jobs), store, batch)?;
         }
     }
     Ok(())
@@ -44,14 +50,13 @@ fn delete_range(first: JobId, end: JobId, store: &Store, batch: &mut Batch) -> R
 /// Deleting a missing row still takes space in the memtable and in files. For fewer than [`SCAN_JOBS_MIN`] jobs,
 /// however, scanning for the existing rows costs more than it saves.
 fn delete_individually(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
-    let keys = |kind| -> Vec<Vec<u8>> { jobs.iter().map(|job| prefix(kind, *job)).collect() };
     for &(family, kind, ownership) in KINDS {
         match ownership {
             RowOwnership::Independent => {}
             RowOwnership::One if jobs.len() < SCAN_JOBS_MIN => {
-                keys(kind).iter().for_each(|key| batch.delete(family, key));
+                prefixes(kind, jobs).iter().for_each(|key| batch.delete(family, key));
             }
-            RowOwnership::One | RowOwnership::Several => delete_prefixes(family, &keys(kind), store, batch)?,
+            RowOwnership::One | RowOwnership::Several => delete_prefixes(family, &prefixes(kind, jobs), store, batch)?,
         }
     }
     Ok(())
@@ -69,6 +74,10 @@ pub(super) fn delete_prefixes(
 /// The start of the keys of a job's rows of one kind.
 pub(super) fn prefix(kind: u8, job: JobId) -> Vec<u8> {
     KeyEncoder::new().byte(kind).u64(job.0).finish()
+}
+
+fn prefixes(kind: u8, jobs: &[JobId]) -> Vec<Vec<u8>> {
+    jobs.iter().map(|job| prefix(kind, *job)).collect()
 }
 
 #[cfg(test)]
@@ -126,6 +135,29 @@ mod tests {
                 store.scan(family, &[], &[], &mut each).unwrap();
             }
             assert_eq!(remaining, retained, "{} jobs dropped", removed.len());
+        }
+    }
+
+    #[test]
+    fn delete_job_rows_uses_range_tombstone_only_for_small_rows() {
+        let jobs: Vec<_> = (1..=200).map(JobId).collect();
+        for (row_bytes, point_tombstones) in [(1_000, 0), (200_000, 200)] {
+            let directory = tempfile::tempdir().unwrap();
+            let store = Store::open(directory.path(), FAMILIES).unwrap();
+            let (family, _) = encode_key(&RowKey::Spec(jobs[0]));
+            let mut batch = Batch::new();
+            for job in &jobs {
+                batch.put(family, encode_key(&RowKey::Spec(*job)).1, vec![7; row_bytes]);
+            }
+            store.write(batch).unwrap();
+            store.flush().unwrap();
+
+            let mut batch = Batch::new();
+            delete_job_rows(&jobs, &store, &mut batch).unwrap();
+
+            assert_eq!(batch.count_deleted_keys(FAMILIES), point_tombstones, "rows of {row_bytes} bytes");
+            store.write(batch).unwrap();
+            assert!(!store.has_keys(family, &[], &[u8::MAX]).unwrap(), "rows of {row_bytes} bytes");
         }
     }
 }

@@ -38,6 +38,12 @@ impl Store {
         self.db().get_approximate_sizes_cf(self.handle(family), &ranges).into_iter().sum()
     }
 
+    /// Whether one tombstone may delete these rows. RocksDB compacts a range tombstone together with all the files that
+    /// it covers, whatever the limit for a compaction is. If a pinned view still needs the rows, it writes them again.
+    pub fn fits_range_tombstone(&self, family: ColumnFamilySpec, keys: &KeyRange) -> bool {
+        self.file_bytes_in(family, std::slice::from_ref(keys)) <= self.reserve.memtable_bytes()
+    }
+
     /// The first key of each of a family's files, in order.
     pub fn file_starts(&self, family: ColumnFamilySpec) -> Result<Vec<Vec<u8>>, StorageError> {
         let files = self.live_files()?.into_iter().filter(|file| file.column_family_name == family.name);
