@@ -130,7 +130,7 @@ fn worker_with_max_time_begins_long_grace_period_early() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let long = session.submit(&stubborn(&cluster, "remote", "long", 3600));
-    session.submit(&stubborn(&cluster, "remote", "short", 1));
+    session.submit(&stubborn(&cluster, "remote", "short", 5));
 
     let worker =
         Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "2", "--max-time", "20s"]);
