@@ -80,7 +80,8 @@ def check_suite(release: str, tree: Path, suite: str, arguments: list[str]) -> i
 
     exceptions = read_exceptions(release, suite)
     if arguments:
-        exceptions &= {alias for name in results for alias in aliases(name)}
+        selected = {alias for name in results for alias in aliases(name)}
+        exceptions = {name: can_pass for name, can_pass in exceptions.items() if name in selected}
     problems = find_problems(results, exceptions)
 
     for name, problem in problems.items():
@@ -97,25 +98,28 @@ def find_released_binary(commit: str) -> Path:
     return path
 
 
-def read_exceptions(release: str, suite: str) -> set[str]:
-    names = set()
+def read_exceptions(release: str, suite: str) -> dict[str, bool]:
+    """Returns the programs that may fail, and whether each can also pass."""
+    names = {}
     for exception in tomllib.loads(EXCEPTIONS.read_text()).get("exception", []):
         for program in exception["programs"]:
             listed_release, listed_suite, name = program.split(" ", 2)
             if not any(map(exception.get, REASONS)) or listed_release not in RELEASES or listed_suite not in ALL_SUITES:
                 sys.exit(f"error: cannot accept the exception for `{program}`: expected a reason, a release and a suite")
             if (listed_release, listed_suite) == (release, suite):
-                names.add(name)
+                names[name] = exception.get("can_pass", False)
     return names
 
 
-def find_problems(results: Results, exceptions: set[str]) -> dict[str, str]:
+def find_problems(results: Results, exceptions: dict[str, bool]) -> dict[str, str]:
     if not results:
         return {"selection": "nothing ran"}
 
     failures = {name: failure for name, failure in results.items() if failure is not None}
-    problems = {name: failure for name, failure in failures.items() if not aliases(name) & exceptions}
-    for name in sorted(exceptions.difference(*map(aliases, failures))):
+    problems = {name: failure for name, failure in failures.items() if not aliases(name) & exceptions.keys()}
+
+    may_pass = {name for name in results if exceptions.get(name)}
+    for name in sorted(set(exceptions).difference(may_pass, *map(aliases, failures))):
         problems[name] = f"the program passes or does not exist: remove it from {EXCEPTIONS.name}"
     return problems
 
