@@ -11,7 +11,8 @@ use crate::{
 const SCAN_ID_GAP_MAX: u64 = 64;
 /// When at least this many jobs are deleted, a scan finds their rows and only existing rows are deleted.
 const SCAN_JOBS_MIN: usize = 4;
-/// This many consecutive jobs are deleted as a range. Reads slow down if there are many short ranges.
+/// This many consecutive jobs are deleted as a range, unless their rows are too large for one tombstone. Reads slow
+/// down if there are many short ranges.
 const RANGE_JOBS_MIN: usize = 128;
 
 /// Deletes all rows that belong to the jobs, which must be sorted.
