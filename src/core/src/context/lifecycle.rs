@@ -197,10 +197,15 @@ impl ApplyContext<'_> {
     }
 
     /// Moves a finished job from memory to its row, and schedules its dependents to be woken.
-    pub(super) fn retire(&mut self, job: Box<Job>, change: StatusChange, attempt: Option<PendingAttempt>) {
+    pub(super) fn retire(&mut self, mut job: Box<Job>, change: StatusChange, attempt: Option<PendingAttempt>) {
         let StatusChange { id, status, .. } = change;
         let policy = job.policy.clone();
         let child_cancellation = child_cancellation(&job);
+
+        // An orphan can finish while its cancellation is postponed.
+        if self.state.waits.orphan(id).is_some() && self.outlives_step(&job) {
+            job.extras_mut().outlived_step = true;
+        }
 
         // Memory knows the groups and batches of live jobs only, so count the outcome before the job leaves them.
         let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(id).cloned().collect();

@@ -46,7 +46,9 @@ impl ApplyContext<'_> {
     /// Records what the spec does not reveal about a job that has just finished.
     pub(super) fn classify_finished(&mut self, job: &Job) {
         let has_workflow_rows = job.workflow().is_some() && self.state.rules().entry_budget;
-        if job.extras().unique.is_some() || job.extras().waits || counted_bytes(job) > 0 || has_workflow_rows {
+        let extras = job.extras();
+        let has_links = extras.unique.is_some() || extras.waits || extras.outlived_step;
+        if has_links || counted_bytes(job) > 0 || has_workflow_rows {
             self.list_as_not_plain(job.id);
         }
     }

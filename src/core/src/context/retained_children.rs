@@ -25,6 +25,12 @@ impl ApplyContext<'_> {
         (has_steps && parent.status() != Status::Success).then_some(id)
     }
 
+    /// Returns whether this orphan may have done work, which its step will not learn of before a retry.
+    pub fn outlives_step(&self, orphan: &Job) -> bool {
+        let has_begun = orphan.lease().is_some() || orphan.started_at.time().is_some();
+        has_begun && self.state.rules().retention_spares_children
+    }
+
     /// Returns a workflow's children to retention. Call this when the workflow succeeds or is deleted.
     pub fn release_retained_children(&mut self, parent: JobId) {
         let has_retained_jobs = self.state.dependencies.batches.first_retained_inputs.contains_key(&parent);
@@ -35,6 +41,9 @@ impl ApplyContext<'_> {
 
     /// A step stores the result of a child that succeeds in time, and a job that has done nothing can start over.
     fn has_work_to_keep(&self, job: &Job) -> bool {
+        if job.extras().outlived_step {
+            return true;
+        }
         if job.status() == Status::Success {
             // Most jobs succeed in their first attempt, and deleting those must not cost another read.
             let has_run_twice = job.ops.iter().any(|op| op.runs.as_ref().is_some_and(|runs| runs.recorded > 1));

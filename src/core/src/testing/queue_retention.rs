@@ -194,6 +194,51 @@ fn parent_keeps_the_outcome_of_a_child_that_retention_finishes_and_deletes() {
     assert_eq!(outcomes.collect::<Vec<_>>(), [Some(Status::Error), Some(Status::Success)]);
 }
 
+/// Returns a workflow and its running children, whose queue deletes finished jobs at once.
+fn parent_with_running_children(leader: &mut TestLeader, count: usize) -> (JobId, Vec<JobId>) {
+    configure(leader, "q", deletion(Some(Deletion::AfterMs(0))));
+    let parent = leader.submit(&["ops=x"])[0];
+    leader.claim(&format!("ids={parent}"));
+    leader.call(&[parent], &await_children(&vec!["ops=x queue=q"; count]));
+
+    let children = (0..count.div_ceil(1_000)).flat_map(|_| leader.claim("queues=q max=1000")).collect();
+    (parent, children)
+}
+
+#[test]
+fn retry_of_parent_uses_a_child_that_succeeded_after_the_cancellation() {
+    let mut leader = TestLeader::default();
+    let (parent, children) = parent_with_running_children(&mut leader, 1);
+    leader.run(cancel(&[parent]));
+    leader.call(&children, &succeed(None));
+    pass(&mut leader, MINUTE_MS);
+
+    leader.run(Command::Kick { ids: vec![parent] });
+    leader.claim(&format!("ids={parent}"));
+    leader.call(&[parent], &await_children(&["ops=x queue=q"]));
+    let outcomes = leader.children(parent).into_iter().map(|(id, outcome)| (id, outcome.map(|outcome| outcome.status)));
+    assert_eq!(outcomes.collect::<Vec<_>>(), [(children[0], Some(Status::Success))]);
+
+    leader.claim(&format!("ids={parent}"));
+    leader.call(&[parent], &succeed(None));
+    pass(&mut leader, MINUTE_MS);
+    assert!(!exists(&leader, children[0]));
+}
+
+#[test]
+fn child_that_succeeds_before_its_postponed_cancellation_is_kept() {
+    let mut leader = TestLeader::default();
+    let (parent, children) = parent_with_running_children(&mut leader, 10_000);
+    let last = *children.last().expect("the parent has children");
+    leader.apply_once(cancel(&[parent]));
+    assert!(leader.replica.state.waits.orphan(last).is_some(), "one entry must not cancel all children");
+
+    leader.call(&[last], &succeed(None));
+    pass(&mut leader, MINUTE_MS);
+
+    assert!(exists(&leader, last));
+}
+
 #[test]
 fn backlog_of_failed_jobs_is_finished_and_deleted_within_the_budget() {
     let mut leader = TestLeader::default();

@@ -45,6 +45,7 @@ static NO_EXTRAS: JobExtras = JobExtras {
     lineage: None,
     deadlines_restarted_at: None,
     places: None,
+    outlived_step: false,
 };
 
 impl OpStatus {

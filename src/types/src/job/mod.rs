@@ -154,6 +154,8 @@ pub struct JobExtras {
     pub deadlines_restarted_at: Option<WallMs>,
     /// Present once the job has emitted a value with a place.
     pub places: Option<Box<StreamPlaces>>,
+    /// Whether the job had begun its work when the step that created it stopped waiting. Requires feature level 15.
+    pub outlived_step: bool,
 }
 
 /// The places at which the current op has emitted values. Requires feature level 15.
@@ -182,7 +184,7 @@ extended_layout!(JobExtras {
     [unique], log_serial, log_dropped, log_bytes, output_bytes, reasons, waits
 } adds {
     replaced_by, workflow, superseded_by, place_taken_by, step_state, stream, mailbox, lineage,
-    deadlines_restarted_at, places
+    deadlines_restarted_at, places, outlived_step
 });
 
 /// How often a job was released by its holder, buried for any reason, and kicked.

@@ -73,6 +73,10 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
 }
 
 fn cancel(context: &mut ApplyContext, id: JobId, how: CancelHow) {
+    if context.live_job(id).is_some_and(|job| context.outlives_step(job)) {
+        context.change_silently(AuthorizedJob::system(id), |job, _| job.extras_mut().outlived_step = true);
+    }
+
     let was_stopping = final_lease(context, id).is_some();
     // The only possible rejection is that the job has already ended.
     drop(cancel::cancel_one(context, id, how, Some(PARENT_ENDED)));
