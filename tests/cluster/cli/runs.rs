@@ -84,3 +84,19 @@ fn backfill_schedule_gives_each_run_its_time_and_its_batch() {
     bash_ok(&cluster, "raftq submit -g night -q idle -- true && raftq submit -g night --new-batch -- true");
     assert!(bash(&cluster, "raftq wait -g night").stderr.contains("has 1 job: 1 succeeded"));
 }
+
+#[test]
+fn submit_with_key_and_time_but_no_job_warns_that_it_has_no_run() {
+    let cluster = Cluster::of_one();
+    let warns = |variables: &str, job: &str| {
+        let output = bash_ok(&cluster, &format!("printf 'id\\na\\n' | {variables} raftq submit -q idle {job} 2>&1"));
+        output.contains("belong to no run")
+    };
+    let time = "RAFTQ_SCHEDULED_AT=2020-01-01T00:00:00Z";
+
+    for job in ["-g convert --table - --key id -- echo {id}", "-g publish --key publish -- true"] {
+        assert!(warns(time, job), "{job}");
+        assert!(!warns("", job), "{job}");
+        assert!(!warns(&format!("{time} RAFTQ_JOB_ID=1"), job), "{job}");
+    }
+}
