@@ -15,5 +15,9 @@ class ClockNode(Cluster):
         super().start()
         self.require_tokens()
 
+    def create_token(self, user: str, roles: str, *options: str) -> str:
+        # A soak skips more than the default lifetime of a year.
+        return super().create_token(user, roles, "--expires", "never", *options)
+
     def advance(self, milliseconds: int) -> None:
         self.request("POST", "/v1/test/clock", {"advance_ms": milliseconds})
