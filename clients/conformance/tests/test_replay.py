@@ -303,3 +303,25 @@ def test_replay_sends_value_of_late_branch_although_deploy_leaves_count_equal(sc
     send_signal(scenario, job_id, "review")
     scenario.worker()
     assert values_until_end(scenario, job_id) == ["old", "old", "new", "late", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
+def test_replay_sends_value_of_slower_branch_although_deploy_leaves_count_equal(scenario: Scenario) -> None:
+    gate = scenario.release_file.with_suffix(".gate")
+    old_code: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
+    faster: list[Json] = [{"pause": str(gate)}, {"emit": "early"}, {"run": "first"}]
+    announcement: Json = {"if": str(gate), "then": [], "else": [], "note": "branches"}
+    slower: list[Json] = [announcement, {"pause": str(scenario.release_file)}, {"emit": "late"}]
+    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": old_code}
+    job_id = enqueue(scenario, deploy, {"parallel": [faster, slower]}, {"run": "kept"}, {"emit": "end"}, lease_ms=1000)
+
+    # Both branches work outside steps, so no step is awaited when the faster one continues.
+    first = scenario.worker()
+    first.wait_for_event("noted", label="branches")
+    gate.touch()
+    scenario.wait_for_job(job_id, "to store its last step", lambda _: step_statuses(scenario, job_id).get("first") == "success")
+    first.close()
+
+    scenario.release()
+    scenario.worker()
+    assert {"new", "late"} <= set(values_until_end(scenario, job_id))

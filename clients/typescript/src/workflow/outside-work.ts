@@ -23,6 +23,8 @@ export class OutsideWork {
   isWatchedFromStart = false;
   /** The resources that the handler has started and that may still be active. */
   readonly #started: ResourceCounts = new Map();
+  /** The types of further resources whose work was only presumed to have ended. */
+  readonly #presumedFinished = new Set<string>();
 
   /** Attributes no further resources to the handler that ran last. */
   static endTurn(): void {
@@ -62,8 +64,20 @@ export class OutsideWork {
     }
   }
 
+  /** The handler awaits no step, so it probably has no other branch, and has waited for all of its work. */
   markAllFinished(): void {
+    this.markBranchFinished();
+    for (const type of this.#started.keys()) this.#presumedFinished.add(type);
     this.#started.clear();
+  }
+
+  /** Whether the presumption of `markAllFinished` could be wrong. That is too weak a sign to delay a suspension. */
+  mightHaveSlowerBranch(): boolean {
+    if (this.#presumedFinished.size === 0) return false;
+
+    const active = countResources();
+    for (const type of this.#presumedFinished) if (!active.has(type)) this.#presumedFinished.delete(type);
+    return this.#presumedFinished.size > 0;
   }
 
   mightBePending(): boolean {

@@ -544,11 +544,13 @@ export class WorkflowRun {
     this.#recorder.record(steps, running, this.#receipt(steps, running));
   }
 
-  #receipt(steps: EncodedStep[], running: StepAction[]): WireReceipt | undefined {
+  /** `isWatched` means that the worker corrects the call if the handler turns out to have had pending work. */
+  #receipt(steps: EncodedStep[], running: StepAction[], isWatched = false): WireReceipt | undefined {
     if (!this.#receipts) return undefined;
     // Work outside steps can still log a line for an outcome, and a replay must not silence that line.
     this.host.emitted?.flush();
-    if (!this.suspension.mightHaveWork) this.#receipts.markReacted(this.host.emitted?.count ?? 0);
+    const mightEmitMore = this.suspension.mightHaveWork || (!isWatched && this.host.work.mightHaveSlowerBranch());
+    if (!mightEmitMore) this.#receipts.markReacted(this.host.emitted?.count ?? 0);
 
     const compensating = running.some(({ options }) => options.compensation);
     const withdrawn = this.#receipts.withdrawWaitsFor(steps);
@@ -594,7 +596,8 @@ export class WorkflowRun {
   #suspend(waits: EncodedStep[], resume: boolean): void {
     if (!resume) this.#receipts?.markReacted(0);
     const backoff = this.#actions.delayedNames;
-    const receipt = this.#receipts && { ...this.#receipt(waits, []), held: this.#receipts.heldWaits, backoff };
+    const progress = this.#receipt(waits, [], !resume);
+    const receipt = this.#receipts && { ...progress, held: this.#receipts.heldWaits, backoff };
     this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, receipt), resume } });
   }
 }
