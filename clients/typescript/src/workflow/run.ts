@@ -544,12 +544,12 @@ export class WorkflowRun {
     this.#recorder.record(steps, running, this.#receipt(steps, running));
   }
 
-  /** `isWatched` means that the worker corrects the call if the handler turns out to have had pending work. */
-  #receipt(steps: EncodedStep[], running: StepAction[], isWatched = false): WireReceipt | undefined {
+  /** An idle run's suspension ignores a possible slower branch, because each such replay would otherwise repeat values. */
+  #receipt(steps: EncodedStep[], running: StepAction[], isIdle = false): WireReceipt | undefined {
     if (!this.#receipts) return undefined;
     // Work outside steps can still log a line for an outcome, and a replay must not silence that line.
     this.host.emitted?.flush();
-    const mightEmitMore = this.suspension.mightHaveWork || (!isWatched && this.host.work.mightHaveSlowerBranch());
+    const mightEmitMore = this.suspension.mightHaveWork || (!isIdle && this.host.work.mightHaveSlowerBranch());
     if (!mightEmitMore) this.#receipts.markReacted(this.host.emitted?.count ?? 0);
 
     const compensating = running.some(({ options }) => options.compensation);

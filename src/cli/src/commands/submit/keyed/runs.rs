@@ -89,7 +89,8 @@ impl KeyedPlan {
             ));
         }
 
-        // A handler's subprocess has only the variables that the handler passes. The other notes about runs say more.
+        // A handler's subprocess has only the variables that the handler passes. If the group has a run's batch, the
+        // note that names that run replaces this one.
         let lacks_job = running_job().is_none() && std::env::var_os("RAFTQ_SCHEDULED_AT").is_some();
         if lacks_job && self.bypassed_runs.is_empty() && self.joined_runs.is_empty() {
             notes.push(
