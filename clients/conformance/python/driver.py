@@ -20,6 +20,7 @@ Json = dict[str, Any]
 
 KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow", "compensating_workflow")
 DEFAULT_TIMEOUT_MS = 30_000
+DEFAULT_HISTORY_CACHE_MIB = 64
 
 output_lock = threading.Lock()
 work_requests: SimpleQueue[Json] = SimpleQueue()
@@ -202,6 +203,7 @@ def work(request: Json) -> None:
         pending_work_timeout=request.get("pending_work_ms", DEFAULT_TIMEOUT_MS) / 1000,
         contact_timeout=request.get("contact_ms", DEFAULT_TIMEOUT_MS) / 1000,
         exit_when_stuck=request["exit_when_stuck_ms"] / 1000 if "exit_when_stuck_ms" in request else None,
+        history_cache_mb=request.get("history_cache_mib", DEFAULT_HISTORY_CACHE_MIB),
     )
     worker.around(report_events)
 

@@ -104,6 +104,7 @@ type Request = { id: number } & (
       contact_ms?: number;
       exit_when_stuck_ms?: number;
       lease_ms?: number;
+      history_cache_mib?: number;
     }
 );
 
@@ -191,6 +192,7 @@ async function execute(request: Request): Promise<object> {
           contactTimeoutMs: request.contact_ms,
           exitWhenStuckMs: request.exit_when_stuck_ms,
           leaseMs: request.lease_ms,
+          historyCacheBytes: request.history_cache_mib && request.history_cache_mib * 2 ** 20,
           onError: reportProblem,
         }),
       );

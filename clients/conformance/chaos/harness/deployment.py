@@ -95,9 +95,9 @@ class Deployment:
         self.callers = {name: resources.enter_context(closing(self._driver(name, web_token))) for name in self._clients}
         self.workers = self.start_workers()
 
-    def start_workers(self) -> dict[str, Worker]:
-        """Starts one more worker for each queue."""
-        return {queue: self._start_worker(queue) for queue in [*self._clients, COMMAND_QUEUE]}
+    def start_workers(self, **options: int) -> dict[str, Worker]:
+        """Starts one more worker for each queue. The options apply to the workers of the libraries."""
+        return {queue: self._start_worker(queue, options) for queue in [*self._clients, COMMAND_QUEUE]}
 
     def patient_worker(self, language: str, queue: str) -> Driver:
         """Starts a worker with one slot, which no timeout ever frees from a run that has pending work."""
@@ -105,13 +105,14 @@ class Deployment:
         driver.ok("work", queue=queue, slots=1, grace_ms=0, lease_ms=LEASE_MS, pending_work_ms=DAY_MS)
         return driver
 
-    def _start_worker(self, queue: str) -> Worker:
-        worker = Worker(self._command_worker if queue == COMMAND_QUEUE else lambda: self._library_worker(queue))
+    def _start_worker(self, queue: str, options: dict[str, int]) -> Worker:
+        worker = Worker(self._command_worker if queue == COMMAND_QUEUE else lambda: self._library_worker(queue, options))
         return self._resources.enter_context(closing(worker))
 
-    def _library_worker(self, language: str) -> Driver:
+    def _library_worker(self, language: str, options: dict[str, int]) -> Driver:
         driver = self._driver(language, self._worker_token)
-        driver.ok("work", queue=language, slots=SLOTS, grace_ms=500, lease_ms=LEASE_MS, pending_work_ms=PENDING_WORK_MS)
+        timeouts = {"grace_ms": 500, "lease_ms": LEASE_MS, "pending_work_ms": PENDING_WORK_MS}
+        driver.ok("work", queue=language, slots=SLOTS, **timeouts, **options)
         return driver
 
     def _command_worker(self) -> subprocess.Popen[bytes]:

@@ -131,7 +131,9 @@ def test_stories_under_faults_keep_promises(request, deployment, verdict, note, 
 
 def monitor_spared_processes(deployment):
     """A restart would hide a leak, so this adds workers that the faults never restart."""
-    workers = {f"{queue} worker": worker.process.pid for queue, worker in deployment.start_workers().items()}
+    # A history cache of the default size would fill throughout the soak, and a leak would look the same.
+    spared_workers = deployment.start_workers(history_cache_mib=1)
+    workers = {f"{queue} worker": worker.process.pid for queue, worker in spared_workers.items()}
     callers = {f"{language} caller": caller.pid for language, caller in deployment.callers.items()}
     cluster = deployment.cluster
     node_pid = cluster.processes[SPARED_NODE].pid

@@ -37,6 +37,7 @@ type request struct {
 	PendingWorkMs int64 `json:"pending_work_ms"`
 	ContactMs     int64 `json:"contact_ms"`
 	ExitMs        int64 `json:"exit_when_stuck_ms"`
+	CacheMiB      int   `json:"history_cache_mib"`
 }
 
 type driver struct {

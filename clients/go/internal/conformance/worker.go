@@ -35,6 +35,7 @@ func (d *driver) work(r request) {
 	worker := raftq.NewWorker(d.client, raftq.WorkerConfig{
 		Queues: []string{r.Queue}, Slots: r.Slots, GracePeriod: cmp.Or(millis(r.GraceMs), -1),
 		PendingWorkTimeout: millis(r.PendingWorkMs), ContactTimeout: millis(r.ContactMs), ExitWhenStuck: millis(r.ExitMs),
+		HistoryCacheBytes: r.CacheMiB << 20,
 	})
 	worker.Use(emitEvents)
 	addHandlers(worker)

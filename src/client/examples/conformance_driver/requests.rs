@@ -61,6 +61,7 @@ pub struct WorkerSettings {
     pending_work_ms: Option<u64>,
     contact_ms: Option<u64>,
     exit_when_stuck_ms: Option<u64>,
+    history_cache_mib: Option<usize>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -138,6 +139,7 @@ impl Driver {
                 pending_work_ms,
                 contact_ms,
                 exit_when_stuck_ms,
+                history_cache_mib,
             }) => {
                 let grace_period = Duration::from_millis(grace_ms);
                 let mut worker = handlers::worker(self.client?).queue(&queue).slots(slots).grace_period(grace_period);
@@ -149,6 +151,9 @@ impl Driver {
                 }
                 if let Some(ms) = exit_when_stuck_ms {
                     worker = worker.exit_when_stuck(Duration::from_millis(ms));
+                }
+                if let Some(mib) = history_cache_mib {
+                    worker = worker.history_cache_bytes(mib << 20);
                 }
 
                 tokio::spawn(async move {
