@@ -68,7 +68,7 @@ class Api:
                 content = json.load(response)
             except (OSError, http.client.HTTPException):
                 response = None
-            if response is None or response.status in RETRYABLE_STATUSES:
+            if response is None or _asks_for_retry(response.status, content):
                 connection.close()
                 time.sleep(RETRY_INTERVAL_S)
                 continue
@@ -85,3 +85,10 @@ class Api:
         except IndexError:
             self._addresses.rotate()
             return http.client.HTTPSConnection(self._addresses[0], timeout=PATIENCE_S / 2, context=self._tls)
+
+
+def _asks_for_retry(status: int, content: Any) -> bool:
+    """A stalled leader reports that it is overloaded. Other causes of `busy`, such as a limit, do not pass with time."""
+    if status == http.HTTPStatus.TOO_MANY_REQUESTS:
+        return bool(content["error"].get("details", {}).get("cause") == "overloaded")
+    return status in RETRYABLE_STATUSES
