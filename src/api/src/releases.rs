@@ -24,6 +24,7 @@ const FIRST_VERSIONS: [(u32, &str); FeatureLevel::NEWEST.0 as usize] = [
     (13, "0.13.0"),
     (14, "0.14.0"),
     (15, "0.15.0"),
+    (16, "0.16.0"),
 ];
 
 /// The first version of raftq that supports a feature level, identified by that level.

@@ -393,13 +393,16 @@ rules! {
         /// Retention keeps the children that a retry of their parent would otherwise start over.
         retention_spares_children,
     }
+    16 => {}
 }
 
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
+    /// The oldest level at which a node serves requests. Entries of older levels are only replayed.
+    pub const OLDEST_SERVED: Self = Self(15);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(15);
+    pub const NEWEST: Self = Self(16);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
     #[inline]
