@@ -6,12 +6,5 @@
 //!
 //! ARCHITECTURE.md describes the other crates of the workspace.
 
-#[cfg(feature = "server")]
-mod compat;
-
 pub use raftq_api as api;
 pub use raftq_client as client;
-
-#[cfg(feature = "server")]
-#[doc(hidden)]
-pub use compat::*;

@@ -1,7 +1,6 @@
 //! Checks of the repository itself: source rules, documentation tables and links, and the released interfaces.
 
 mod cluster_imports;
-mod crate_compat;
 mod doc_links;
 mod doc_tables;
 mod import_cycles;

@@ -95,17 +95,6 @@ pub use trace::TraceContext;
 pub use transport::Answer;
 pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, StepErrorKind, StepOptions, Task, WaitFor, Worker};
 
-pub use crate::raw::{
-    connection::{RawAnswer, RawConnection, RawRequest},
-    pipelined::{PipelinedAnswer, PipelinedConnection},
-};
-
-/// The names of these types in the first release.
-pub use {
-    PipelinedAnswer as SharedAnswer, PipelinedConnection as SharedLane, RawAnswer as LaneAnswer, RawConnection as Lane,
-    RawRequest as LaneRequest,
-};
-
 use raftq_api::{
     ClusterStatus,
     endpoints::{Endpoint, ShowAuth, ShowCluster},
