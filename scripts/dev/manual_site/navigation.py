@@ -12,7 +12,7 @@ from pathlib import Path
 from reference_pages.markdown import parse_table_row
 from reference_pages.repository import read
 
-from .pages import DOCS, FORWARDING_TEXT, INDEX, manual_pages, site_path
+from .pages import DOCS, INDEX, manual_pages, site_path
 
 PAGE_LINK = re.compile(r"\]\(([^\s):]+\.md)\)")
 
@@ -57,7 +57,7 @@ def indexed_sections() -> list[Section]:
 def add_omitted_pages(sections: list[Section]) -> None:
     listed = {page for section in sections for page in section.all_pages()}
     for page in manual_pages():
-        if page not in listed and FORWARDING_TEXT not in read(page):
+        if page not in listed:
             section_of_directory(sections, page.parent).pages.append(page)
 
 

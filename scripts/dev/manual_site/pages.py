@@ -18,8 +18,6 @@ DOCS = ROOT / "docs"
 INDEX = DOCS / "README.md"
 LINK_TARGET = re.compile(r"(?<=\]\()[^\s)]+(?=\))")
 NOT_SEARCHABLE = "---\nsearch:\n  exclude: true\n---\n\n"
-# These pages only forward the readers of old messages to the current pages.
-FORWARDING_TEXT = "Messages and files from earlier releases refer to this page."
 
 
 def manual_pages() -> list[Path]:
@@ -59,7 +57,7 @@ def markdown_page(source: Path, linked: set[Path]) -> str:
     if "```mermaid\n" in text:
         # The script is large, so only the pages with a diagram load it.
         text += f'\n<script src="{relative_link(source, Path("assets/mermaid.js"))}"></script>\n'
-    return NOT_SEARCHABLE + text if FORWARDING_TEXT in text else text
+    return text
 
 
 def listing_page(source: Path) -> str:
