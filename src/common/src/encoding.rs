@@ -6,31 +6,24 @@
 
 use std::borrow::Cow;
 
-const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
-const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
-const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
+use encoding_rs::{Encoding, UTF_8};
 
-/// Converts the text to UTF-8 and strips the BOM. Input without a BOM is returned unchanged.
+/// Converts the text to UTF-8 and strips the BOM. Input that is invalid in its encoding is not converted.
 pub fn decode_with_bom(bytes: &[u8]) -> Cow<'_, [u8]> {
-    if let Some(text) = bytes.strip_prefix(UTF8_BOM) {
-        return text.into();
+    let (encoding, bom_length) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    if encoding == UTF_8 {
+        return bytes[bom_length..].into();
     }
-    let units: fn([u8; 2]) -> u16 = match bytes {
-        _ if bytes.starts_with(UTF16_LE_BOM) => u16::from_le_bytes,
-        _ if bytes.starts_with(UTF16_BE_BOM) => u16::from_be_bytes,
-        _ => return bytes.into(),
-    };
-    let (pairs, odd) = bytes[2..].as_chunks::<2>();
-    let text: Option<String> = char::decode_utf16(pairs.iter().copied().map(units)).map(Result::ok).collect();
-    match text {
-        Some(text) if odd.is_empty() => text.into_bytes().into(),
-        _ => bytes.into(),
+    match encoding.decode_without_bom_handling_and_without_replacement(&bytes[bom_length..]) {
+        Some(text) => text.into_owned().into_bytes().into(),
+        None => bytes.into(),
     }
 }
 
-/// Returns whether the text starts with a UTF-16 BOM.
-pub fn is_utf16(bytes: &[u8]) -> bool {
-    bytes.starts_with(UTF16_LE_BOM) || bytes.starts_with(UTF16_BE_BOM)
+/// Like [`decode_with_bom`], but fails with [`utf8_error_message`] unless the result is text.
+pub fn decode_text(bytes: &[u8]) -> Result<String, String> {
+    String::from_utf8(decode_with_bom(bytes).into_owned())
+        .map_err(|error| utf8_error_message(error.as_bytes()).unwrap_or_else(|| error.to_string()))
 }
 
 /// Returns an error message with a suggested fix if `bytes` is not valid UTF-8.

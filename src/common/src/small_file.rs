@@ -4,11 +4,13 @@
 //! memory.
 
 use std::{
-    fs::{self, File, Permissions},
+    fs::{File, Permissions},
     io::{self, Read, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    os::unix::fs::PermissionsExt,
     path::Path,
 };
+
+use tempfile::NamedTempFile;
 
 use crate::encoding;
 
@@ -24,12 +26,7 @@ pub fn read(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Reads a text file. Accepts a byte order mark and UTF-16, which Windows editors and PowerShell write.
 pub fn read_to_string(path: &Path) -> io::Result<String> {
-    let bytes = read(path)?;
-    let text = encoding::decode_with_bom(&bytes);
-    match encoding::utf8_error_message(&text) {
-        Some(message) => Err(io::Error::new(io::ErrorKind::InvalidData, message)),
-        None => Ok(String::from_utf8_lossy(&text).into_owned()),
-    }
+    encoding::decode_text(&read(path)?).map_err(|message| io::Error::new(io::ErrorKind::InvalidData, message))
 }
 
 /// Reads until EOF. `limit` must be a multiple of 1 MiB.
@@ -46,19 +43,15 @@ pub fn read_at_most(reader: impl Read, limit: u64) -> io::Result<Vec<u8>> {
 }
 
 /// Replaces a file atomically and durably. The file gets exactly this mode, regardless of the umask.
-pub fn replace(path: &Path, text: &str, mode: u32) -> io::Result<()> {
-    // The random name keeps concurrent writers apart.
-    let temporary = path.with_extension(format!("{:016x}.new", rand::random::<u64>()));
-    let mut file = File::options().write(true).create_new(true).mode(PRIVATE_MODE).open(&temporary)?;
-    let mut write = || {
-        file.write_all(text.as_bytes())?;
-        file.set_permissions(Permissions::from_mode(mode))?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)
-    };
-    write().inspect_err(|_| drop(fs::remove_file(&temporary)))?;
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+pub fn replace(path: &Path, content: impl AsRef<[u8]>, mode: u32) -> io::Result<()> {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    let mut temporary = NamedTempFile::new_in(directory)?;
+    temporary.write_all(content.as_ref())?;
+    temporary.as_file().set_permissions(Permissions::from_mode(mode))?;
+    temporary.as_file().sync_all()?;
+
+    temporary.persist(path)?;
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]
@@ -87,6 +80,19 @@ mod tests {
         let error = write_and_read(b"caf\xe9").expect_err("Latin-1 is not supported");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         assert!(error.to_string().contains("save the text as UTF-8"), "{error}");
+    }
+
+    #[test]
+    fn replace_sets_content_and_mode_and_leaves_no_other_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("ca.pem");
+        replace(&path, "a longer text", PRIVATE_MODE).unwrap();
+
+        replace(&path, b"new", PUBLIC_MODE).unwrap();
+
+        assert_eq!(read(&path).unwrap(), b"new");
+        assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, PUBLIC_MODE);
+        assert_eq!(directory.path().read_dir().unwrap().count(), 1);
     }
 
     #[test]

@@ -4,12 +4,13 @@
 //! regular file can be reread from the position at which it was passed in.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, BufRead, BufReader, Cursor, Seek, SeekFrom},
-    os::{fd::AsFd, unix::fs::OpenOptionsExt},
+    fs::{self, File},
+    io::{self, BufRead, BufReader, Seek, SeekFrom},
+    os::fd::AsFd,
     path::{Path, PathBuf},
 };
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
 use raftq_api::JOB_BYTES_MAX;
 use raftq_common::{encoding, home, small_file};
 
@@ -99,13 +100,9 @@ impl InputFile {
 
     /// Returns the content as UTF-8, converting from UTF-16 if necessary.
     pub fn text(&self) -> io::Result<Box<dyn BufRead>> {
-        let mut reader = BufReader::with_capacity(1 << 18, self.reader()?);
-        if !encoding::is_utf16(reader.fill_buf()?) {
-            // The line reader strips UTF-8 byte order marks, because concatenated files can contain several.
-            return Ok(Box::new(reader));
-        }
-        let bytes = small_file::read_at_most(reader, self.document_bytes_max())?;
-        Ok(Box::new(Cursor::new(encoding::decode_with_bom(&bytes).into_owned())))
+        // Invalid UTF-8 passes through, so that the reader reports it with its line instead of replacing it.
+        let decoder = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(self.reader()?);
+        Ok(Box::new(BufReader::with_capacity(1 << 18, decoder)))
     }
 
     /// Returns the maximum number of bytes of this input to hold in memory.
@@ -126,11 +123,7 @@ impl InputFile {
 }
 
 fn spool(mut stream: File, directory: &Path) -> io::Result<File> {
-    let path = directory.join(format!("raftq-{}", std::process::id()));
-    let mut options = OpenOptions::new();
-    let mut file = options.read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    // Unlink the file so that it disappears even if this process crashes.
-    fs::remove_file(&path)?;
+    let mut file = tempfile::tempfile_in(directory)?;
     io::copy(&mut stream, &mut file)?;
     Ok(file)
 }
@@ -156,11 +149,7 @@ pub fn open_value(path: &str) -> Result<InputFile, String> {
 /// Reads the file in an option value as text.
 pub fn read_text(path: &str) -> Result<String, String> {
     let bytes = open_value(path)?.read_job_field(SPEC_TEXT_BYTES_MAX)?;
-    let text = encoding::decode_with_bom(&bytes);
-    match encoding::utf8_error_message(&text) {
-        Some(fault) => Err(format!("{path}: {fault}")),
-        None => Ok(String::from_utf8_lossy(&text).into_owned()),
-    }
+    encoding::decode_text(&bytes).map_err(|fault| format!("{path}: {fault}"))
 }
 
 #[cfg(test)]

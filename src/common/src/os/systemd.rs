@@ -4,20 +4,9 @@
 //! variable can stay set, because a unit accepts notifications only from its main process and job commands do not
 //! inherit the variable.
 
-use std::{
-    env,
-    future::Future,
-    os::{
-        linux::net::SocketAddrExt,
-        unix::{
-            ffi::OsStrExt,
-            net::{SocketAddr, UnixDatagram},
-        },
-    },
-    pin::pin,
-    time::Duration,
-};
+use std::{future::Future, pin::pin, time::Duration};
 
+use sd_notify::NotifyState;
 use tokio::time::interval;
 
 /// How often to request an [`TIMEOUT_EXTENSION`]. Startup cannot time out while these requests continue.
@@ -27,17 +16,7 @@ const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 /// Sends newline-separated assignments such as `READY=1`. Send failures are only logged, because the process must keep
 /// running without its service manager.
 pub fn notify(assignments: &str) {
-    let Some(name) = env::var_os("NOTIFY_SOCKET") else { return };
-    let address = match name.as_bytes() {
-        [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
-        _ => SocketAddr::from_pathname(&name),
-    };
-    let sent = address.and_then(|address| {
-        let socket = UnixDatagram::unbound()?;
-        socket.set_nonblocking(true)?;
-        socket.send_to_addr(assignments.as_bytes(), &address)
-    });
-    if let Err(error) = sent {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Custom(assignments)]) {
         tracing::debug!(%error, assignments, "cannot notify the service manager");
     }
 }

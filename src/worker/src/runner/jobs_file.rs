@@ -5,12 +5,10 @@ use serde_json::value::RawValue;
 
 /// Returns the text of each spec. An error includes the line number and the cause.
 pub fn split_specs(text: &str) -> Result<Vec<String>, String> {
-    // Files that were concatenated may have a byte order mark before each part.
-    let text = text.replace("\n\u{feff}", "\n");
     let mut specs = Vec::new();
-    let values = serde_json::Deserializer::from_str(&text).into_iter::<&RawValue>();
+    let values = serde_json::Deserializer::from_str(text).into_iter::<&RawValue>();
     for value in values {
-        let value = value.map_err(|error| describe_syntax_error(&text, &error))?.get();
+        let value = value.map_err(|error| describe_syntax_error(text, &error))?.get();
         if value.starts_with('[') {
             let list: Vec<&RawValue> = serde_json::from_str(value).map_err(|error| error.to_string())?;
             specs.extend(list.into_iter().map(|spec| spec.get().to_owned()));
@@ -37,7 +35,6 @@ mod tests {
             ("{}\n\n{\"a\":1}\r\n", &["{}", "{\"a\":1}"][..]),
             ("{\n  \"a\": 1\n}\n{}\n", &["{\n  \"a\": 1\n}", "{}"]),
             ("[{},\n {\"a\":1}]\n{}", &["{}", "{\"a\":1}", "{}"]),
-            ("{}\n\u{feff}{}\n", &["{}", "{}"]),
             (" \n[]\n", &[]),
         ] {
             assert_eq!(

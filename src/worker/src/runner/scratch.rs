@@ -204,11 +204,7 @@ impl ScratchDir {
     fn read_text(&self, name: &str, path: &Path, limit: u64) -> Result<Option<String>, String> {
         let read = self.read(path, limit).map_err(|error| format!("{name}: {error}"))?;
         let Some(bytes) = read else { return Ok(None) };
-        let bytes = encoding::decode_with_bom(&bytes);
-        match encoding::utf8_error_message(&bytes) {
-            None => Ok(String::from_utf8(bytes.into_owned()).ok()),
-            Some(fault) => Err(format!("{name}: {fault}")),
-        }
+        encoding::decode_text(&bytes).map(Some).map_err(|fault| format!("{name}: {fault}"))
     }
 
     fn read(&self, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {

@@ -3,6 +3,8 @@
 
 use std::{fs::File, io::Read};
 
+use raftq_common::encoding;
+
 use super::super::protocol::{CStringArray, ExitKind, StartRequest, failure_reason::FailureReason};
 
 const BYTES_MAX: u64 = 1 << 20;
@@ -21,12 +23,14 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
         return Err(refuse("not a regular file".into()));
     }
 
-    let mut text = String::new();
-    let read = File::open(&path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));
+    let mut bytes = Vec::new();
+    let read = File::open(&path).and_then(|file| file.take(BYTES_MAX + 1).read_to_end(&mut bytes));
     if read.map_err(|error| refuse(error.to_string()))? as u64 > BYTES_MAX {
         return Err(refuse(format!("over {BYTES_MAX} bytes")));
     }
 
+    // The decoder's message would quote a byte of the file.
+    let text = encoding::decode_text(&bytes).map_err(|_| refuse("not valid UTF-8".into()))?;
     let variables = parse_variables(&text).map_err(refuse)?;
     let new: Vec<(&str, &str)> =
         variables.into_iter().filter(|(name, _)| !file.above.iter().any(|above| above == name)).collect();
@@ -49,7 +53,7 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
 /// occurs twice, the last value wins.
 fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
     let mut variables: Vec<(&str, &str)> = Vec::new();
-    for (number, line) in text.trim_start_matches('\u{feff}').lines().flat_map(|line| line.split('\r')).enumerate() {
+    for (number, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
@@ -80,7 +84,7 @@ mod tests {
 
     #[test]
     fn variables_parse_in_common_formats() {
-        let text = "\u{feff}# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\rD=\nA=it's\nE=\"\n";
+        let text = "# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\rD=\nA=it's\nE=\"\n";
         let expected = [("B", "two words"), ("C", "x=y"), ("D", ""), ("A", "it's"), ("E", "\"")];
         assert_eq!(parse_variables(text).unwrap(), expected);
         for wrong in ["A=1\nsecret", "=secret", "A B=secret"] {

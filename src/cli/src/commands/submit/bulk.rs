@@ -21,10 +21,10 @@ use super::{
     groups::SubmittedGroups,
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
-    json_splitter::SyntaxError,
     keyed::{KeyArgs, KeyedList, KeyedPlan, Purpose},
     list_plan::ListPlan,
     repair::{self, GROUPS_REPAIRED_MAX},
+    spec_stream::SyntaxError,
     table::TablePlan,
 };
 use crate::{

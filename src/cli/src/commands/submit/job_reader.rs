@@ -12,7 +12,7 @@ use raftq_common::encoding;
 
 use super::{
     array::ArrayIndexes,
-    json_splitter::{JsonSplitter, RawSpec, SyntaxError},
+    spec_stream::{RawSpec, SpecStream, SyntaxError},
     table::TableJobs,
 };
 use crate::{
@@ -98,7 +98,7 @@ impl JobList {
 }
 
 pub enum JobReader<'l> {
-    Specs(Box<JsonSplitter>, Option<&'l str>),
+    Specs(Box<SpecStream>, Option<&'l str>),
     Commands(CommandLineReader, &'l SpecTemplate),
     Array(slice::Iter<'l, u64>, &'l SpecTemplate),
     Table(Range<usize>, &'l TableJobs),
@@ -112,7 +112,7 @@ impl<'l> JobReader<'l> {
         };
         Ok(match list {
             JobList::Specs { input, directory } => {
-                Self::Specs(Box::new(JsonSplitter::new(text(input)?, input.document_bytes_max())), directory.as_deref())
+                Self::Specs(Box::new(SpecStream::new(text(input)?, input.document_bytes_max())), directory.as_deref())
             }
             JobList::Commands { input, template } => Self::Commands(CommandLineReader::new(text(input)?), template),
             JobList::Array { indexes, template } => Self::Array(indexes.0.iter(), template),
@@ -220,12 +220,8 @@ impl CommandLineReader {
         if line.len() as u64 > limit {
             return Err(failed("the command is longer than 1 MiB, the limit of a job; put it in a script".to_owned()));
         }
-        if let Some(fault) = encoding::utf8_error_message(&line) {
-            return Err(failed(fault));
-        }
         self.line += 1;
-        let line = String::from_utf8_lossy(&line);
-        Ok(Some(line.trim_start_matches('\u{feff}').to_owned()))
+        encoding::decode_text(&line).map(Some).map_err(failed)
     }
 
     /// Stops early once the line exceeds `limit` bytes. Returns `None` at the end of the input.

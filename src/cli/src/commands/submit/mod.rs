@@ -8,7 +8,6 @@ mod failed_batch;
 mod groups;
 mod ignored_settings;
 mod job_reader;
-mod json_splitter;
 mod keyed;
 mod legacy_keys;
 mod legacy_plan;
@@ -18,6 +17,7 @@ mod plan;
 mod repair;
 mod reused_jobs;
 mod spec_size;
+mod spec_stream;
 mod table;
 
 use std::path::PathBuf;

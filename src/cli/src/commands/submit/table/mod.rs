@@ -18,7 +18,7 @@ use std::path::Path;
 use raftq_common::{encoding, small_file};
 
 pub use self::{jobs::TableJobs, plan::TablePlan};
-use super::json_splitter::SyntaxError;
+use super::spec_stream::SyntaxError;
 use crate::{error::CliError, parse::input::InputFile};
 
 const BYTES_MAX: u64 = 256 << 20;
@@ -146,7 +146,7 @@ fn decode(bytes: &[u8]) -> Result<String, SyntaxError> {
     let text = std::str::from_utf8(&bytes)
         .map_err(|error| error_at(error.valid_up_to(), encoding::utf8_error_message(&bytes).unwrap_or_default()))?;
     // Concatenated files have a byte order mark each, and some Windows tools append Ctrl-Z.
-    Ok(text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}').replace("\n\u{feff}", "\n"))
+    Ok(text.trim_end_matches('\u{1a}').replace("\n\u{feff}", "\n"))
 }
 
 #[cfg(test)]

@@ -1,26 +1,22 @@
 //! Reads specs from a file. Specs can be on one line each, span several lines, appear in a list, or use the HTTP API
 //! format (`{"jobs": [...]}`).
 //!
-//! Lines accumulate until they form complete JSON values. Most files have one value per line and are parsed as they
-//! arrive. serde_json's streaming reader is unsuitable: it fails on a byte order mark between concatenated files, and
-//! it discards the text that is needed to explain an error.
+//! serde_json splits the input into values. It keeps no text and has no size limit, so [`Recorder`] adds both.
 
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, VecDeque},
-    io::{BufRead, Read},
+    io::{self, BufReader, Read},
     rc::Rc,
 };
 
 use raftq_api::{OnConflict, SubmitRequest, decode, explain_json};
 use raftq_common::encoding;
 use serde::Deserialize;
-use serde_json::value::RawValue;
+use serde_json::{StreamDeserializer, de::IoRead, value::RawValue};
 
 use super::spec_size::SpecSizeScanner;
 use crate::parse::input::SPEC_TEXT_BYTES_MAX;
-
-/// How much of a line is read before the size limits are checked again.
-const READ_BYTES: u64 = 64 << 10;
 
 /// One spec that was not parsed yet.
 #[derive(Debug)]
@@ -43,19 +39,13 @@ pub struct SyntaxError {
     pub message: String,
 }
 
-pub struct JsonSplitter {
-    source: Box<dyn BufRead>,
-    /// The size limit of one top-level value, which may be a list of many specs.
-    value_bytes_max: u64,
-    spec_size: SpecSizeScanner,
-    /// How many lines have been read.
+pub struct SpecStream {
+    values: StreamDeserializer<'static, IoRead<BufReader<Recorder>>, Box<RawValue>>,
+    /// The text that has been read after the last complete value.
+    unparsed: Rc<RefCell<VecDeque<u8>>>,
+    /// The line on which `unparsed` starts.
     line: u64,
-    /// The text of incomplete values, its line count, and the line count at which to retry parsing.
-    open: String,
-    open_lines: u64,
-    enough_lines: u64,
     ready: VecDeque<RawSpec>,
-    failed: Option<SyntaxError>,
     /// Whether a document requested an atomic submission.
     pub atomic: bool,
     /// Whether a document requested skipping jobs whose unique key has succeeded.
@@ -76,124 +66,41 @@ struct RawBatch<'t> {
     on_conflict: Option<OnConflict>,
 }
 
-impl JsonSplitter {
-    pub fn new(source: Box<dyn BufRead>, value_bytes_max: u64) -> Self {
-        Self {
-            source,
-            value_bytes_max,
-            spec_size: SpecSizeScanner::default(),
-            line: 0,
-            open: String::new(),
-            open_lines: 0,
-            enough_lines: 1,
-            ready: VecDeque::new(),
-            failed: None,
-            atomic: false,
-            once: false,
-        }
+/// Keeps a copy of what the parser reads, and ends the input with an error once a value exceeds a size limit.
+struct Recorder {
+    source: Box<dyn Read>,
+    unparsed: Rc<RefCell<VecDeque<u8>>>,
+    /// The size limit of one top-level value, which may be a list of many specs.
+    value_bytes_max: u64,
+    spec_size: SpecSizeScanner,
+}
+
+impl SpecStream {
+    pub fn new(source: Box<dyn Read>, value_bytes_max: u64) -> Self {
+        let unparsed = Rc::<RefCell<VecDeque<u8>>>::default();
+        let recorder =
+            Recorder { source, unparsed: Rc::clone(&unparsed), value_bytes_max, spec_size: SpecSizeScanner::default() };
+        let values = serde_json::Deserializer::from_reader(BufReader::new(recorder)).into_iter();
+        Self { values, unparsed, line: 1, ready: VecDeque::new(), atomic: false, once: false }
     }
 
+    /// The stream must not be read after an error.
     pub fn next(&mut self) -> Result<Option<RawSpec>, SyntaxError> {
-        loop {
-            if let Some(found) = self.ready.pop_front() {
-                return Ok(Some(found));
-            }
-            if let Some(failed) = &self.failed {
-                return Err(failed.clone());
-            }
-            if self.read_line()? {
-                if self.may_be_complete() {
-                    self.take_values(false);
-                }
-            } else if self.open.trim().is_empty() {
-                return Ok(None);
-            } else {
-                self.take_values(true);
-            }
+        while self.ready.is_empty() {
+            let start = self.values.byte_offset();
+            let Some(value) = self.values.next() else { break };
+            let value = value.map_err(|error| self.syntax_error(&error))?;
+
+            let length = self.values.byte_offset() - start;
+            self.line += self.unparsed.borrow_mut().drain(..length).filter(|byte| *byte == b'\n').count() as u64;
+            self.take_value(value.get(), self.line - count_newlines(value.get()))?;
         }
+        Ok(self.ready.pop_front())
     }
 
-    /// Returns false at the end.
-    fn read_line(&mut self) -> Result<bool, SyntaxError> {
-        let failed = |message: String| SyntaxError { line: self.line + 1, message };
-        let mut line = Vec::new();
-        loop {
-            let start = line.len();
-            let read = (&mut self.source).take(READ_BYTES).read_until(b'\n', &mut line);
-            let count = read.map_err(|error| failed(error.to_string()))?;
-
-            if self.spec_size.add(&line[start..]) > SPEC_TEXT_BYTES_MAX {
-                return Err(failed(
-                    "the spec is larger than 1 MiB, the limit of a job; put its data in a file".to_owned(),
-                ));
-            }
-            if (self.open.len() + line.len()) as u64 > self.value_bytes_max {
-                let mebibytes = self.value_bytes_max >> 20;
-                return Err(failed(format!(
-                    "the list is larger than {mebibytes} MiB; put each spec on its own line, without `[` and `]`"
-                )));
-            }
-
-            if count == 0 || line.ends_with(b"\n") {
-                break;
-            }
-        }
-
-        if line.is_empty() {
-            return Ok(false);
-        }
-        let line = String::from_utf8(line).map_err(|error| {
-            failed(encoding::utf8_error_message(error.as_bytes()).unwrap_or_else(|| error.to_string()))
-        })?;
-
-        self.line += 1;
-        self.open_lines += 1;
-        // Files that were concatenated may have a byte order mark before each part.
-        let line = if self.open.trim_start().is_empty() { line.trim_start_matches('\u{feff}') } else { &line };
-        self.open.push_str(line);
-        Ok(true)
-    }
-
-    /// Whether to try to parse the text. Trying after each line of a long value would take quadratic time.
-    fn may_be_complete(&self) -> bool {
-        let last = self.open.lines().next_back().unwrap_or_default().trim_end();
-        self.open_lines >= self.enough_lines || last == "}" || last == "]"
-    }
-
-    /// Extracts the complete values. The remainder is kept for more lines, except at the end of the input.
-    fn take_values(&mut self, is_end: bool) {
-        let text = std::mem::take(&mut self.open);
-        let mut at = LineTracker { text: &text, offset: 0, line: self.line + 1 - self.open_lines };
-        let mut values = serde_json::Deserializer::from_str(&text).into_iter::<&RawValue>();
-        let mut whole = 0;
-
-        while let Some(value) = values.next() {
-            let taken = match value {
-                Ok(value) => self.take_value(value, &mut at),
-                Err(error) if error.is_eof() && !is_end => break,
-                Err(error) => Err(self.syntax_error(&text, &error, whole)),
-            };
-            if let Err(failed) = taken {
-                self.failed = Some(failed);
-                return;
-            }
-            whole = values.byte_offset();
-        }
-
-        let rest = text[whole..].trim_start();
-        if rest.is_empty() {
-            (self.open_lines, self.enough_lines) = (0, 1);
-        } else {
-            self.open_lines = rest.split_inclusive('\n').count() as u64;
-            // Every attempt parses the incomplete value from its start, so doubling avoids quadratic work.
-            self.enough_lines = 2 * self.open_lines;
-            self.open = rest.to_owned();
-        }
-    }
-
-    fn take_value<'t>(&mut self, value: &'t RawValue, at: &mut LineTracker<'t>) -> Result<(), SyntaxError> {
-        let text = value.get();
-        let line = at.line_of(text);
+    /// Queues the specs of a top-level value that starts on `line`.
+    fn take_value(&mut self, text: &str, line: u64) -> Result<(), SyntaxError> {
+        let at = &mut LineTracker { text, offset: 0, line };
         if text.starts_with('[') {
             let list: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| SyntaxError::new(line, &error))?;
             self.push_specs(list, at, None, None);
@@ -238,26 +145,59 @@ impl JsonSplitter {
         }));
     }
 
-    /// Describes a syntax error. `whole` is where the last valid value ends.
-    fn syntax_error(&self, text: &str, error: &serde_json::Error, whole: usize) -> SyntaxError {
-        let begin = self.line + 1 - self.open_lines;
-        let rest = text[whole..].trim_start();
-        let first = rest.chars().next().unwrap_or(' ');
-        let message = match first {
-            ',' if whole > 0 => "remove the comma after this spec, or put all specs between `[` and `]`",
+    /// Explains why the text after the last complete value cannot be parsed.
+    fn syntax_error(&self, error: &serde_json::Error) -> SyntaxError {
+        let mut unparsed = self.unparsed.borrow_mut();
+        let bytes = unparsed.make_contiguous();
+        let text = String::from_utf8_lossy(bytes);
+        let rest = text.trim_start();
+        let line = self.line + count_newlines(&text[..text.len() - rest.len()]);
+        if error.is_io() {
+            return SyntaxError::new(line, error);
+        }
+
+        // The position in `error` is relative to the whole input, so parse the recorded text on its own.
+        let Some(Err(error)) = serde_json::Deserializer::from_str(rest).into_iter::<&RawValue>().next() else {
+            // The text became valid when its invalid bytes were replaced.
+            let line = line + count_newlines(rest.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default());
+            return SyntaxError {
+                line,
+                message: encoding::utf8_error_message(bytes).unwrap_or_else(|| error.to_string()),
+            };
+        };
+        let message = match rest.chars().next().unwrap_or(' ') {
+            ',' => "remove the comma after this spec, or put all specs between `[` and `]`",
+            '\u{feff}' => "remove the byte order mark before this spec, or submit each file separately",
             letter if letter.is_alphabetic() || "./~$".contains(letter) => {
                 "this is not JSON; for a file with one command per line, use --commands"
             }
             _ => {
-                let mistake = explain_json(text, error);
-                let line = begin + mistake.line as u64 - 1;
+                let mistake = explain_json(rest, &error);
+                let line = line + mistake.line as u64 - 1;
                 return SyntaxError { line, message: format!("this is not JSON: {}", mistake.what) };
             }
         };
-
-        let before = text.len() - rest.len();
-        let line = begin + text[..before].matches('\n').count() as u64;
         SyntaxError { line, message: message.to_owned() }
+    }
+}
+
+impl Read for Recorder {
+    /// The parser reads only when it needs more, so all recorded text belongs to one unfinished value.
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.source.read(buffer)?;
+        if self.spec_size.add(&buffer[..count]) > SPEC_TEXT_BYTES_MAX {
+            return Err(io::Error::other("the spec is larger than 1 MiB, the limit of a job; put its data in a file"));
+        }
+
+        let mut unparsed = self.unparsed.borrow_mut();
+        if unparsed.len() as u64 > self.value_bytes_max {
+            let mebibytes = self.value_bytes_max >> 20;
+            return Err(io::Error::other(format!(
+                "the list is larger than {mebibytes} MiB; put each spec on its own line, without `[` and `]`"
+            )));
+        }
+        unparsed.extend(&buffer[..count]);
+        Ok(count)
     }
 }
 
@@ -265,6 +205,10 @@ impl SyntaxError {
     fn new(line: u64, error: &serde_json::Error) -> Self {
         Self { line, message: error.to_string() }
     }
+}
+
+fn count_newlines(text: &str) -> u64 {
+    text.matches('\n').count() as u64
 }
 
 fn has_jobs(text: &str) -> bool {
@@ -287,7 +231,7 @@ impl LineTracker<'_> {
     /// `part` must be a slice of the text.
     fn line_of(&mut self, part: &str) -> u64 {
         let offset = part.as_ptr().addr() - self.text.as_ptr().addr();
-        self.line += self.text[self.offset..offset].matches('\n').count() as u64;
+        self.line += count_newlines(&self.text[self.offset..offset]);
         self.offset = offset;
         self.line
     }
@@ -295,13 +239,13 @@ impl LineTracker<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{self, BufReader, Cursor};
+    use std::io::Cursor;
 
     use super::*;
 
     /// The specs as `line:text`, and at the end the reading error.
-    fn read(text: &str) -> String {
-        let mut specs = JsonSplitter::new(Box::new(Cursor::new(text.as_bytes().to_vec())), 1 << 20);
+    fn read(text: impl AsRef<[u8]>) -> String {
+        let mut specs = SpecStream::new(Box::new(Cursor::new(text.as_ref().to_vec())), 1 << 20);
         let mut lines = Vec::new();
         loop {
             match specs.next() {
@@ -326,9 +270,7 @@ mod tests {
             ("{\"atomic\": true, \"jobs\": [\n{\"a\":1},\n{\"a\":2}]}", "2:{\"a\":1} 3:{\"a\":2}"),
             ("{\"a\":\"jobs\"}", "1:{\"a\":\"jobs\"}"),
             ("{\"a\":1} {\"a\":2}", "1:{\"a\":1} 1:{\"a\":2}"),
-            ("\u{feff}{\"a\":1}\n\u{feff}{\"a\":2}\n", "1:{\"a\":1} 2:{\"a\":2}"),
             ("", ""),
-            ("\u{feff}\n", ""),
             ("[]", ""),
         ] {
             assert_eq!(read(text), expect, "{text:?}");
@@ -337,9 +279,9 @@ mod tests {
 
     #[test]
     fn read_endless_spec_fails_at_the_limit() {
-        for (start, filler) in [("", 0), ("[{\"shell\": \"", b'}')] {
+        for (start, filler) in [("{", b' '), ("[{\"shell\": \"", b'}')] {
             let source = BufReader::new(Cursor::new(start).chain(io::repeat(filler)));
-            let failed = JsonSplitter::new(Box::new(source), 1 << 30).next().expect_err("it is endless");
+            let failed = SpecStream::new(Box::new(source), 1 << 30).next().expect_err("it is endless");
             assert!(failed.message.contains("limit of a job"), "{start}: {failed:?}");
         }
     }
@@ -347,7 +289,13 @@ mod tests {
     #[test]
     fn read_oversized_list_fails_at_the_limit() {
         let list = format!("[{}", "{},".repeat(1 << 19));
-        assert!(read(&list).starts_with("line 1: the list is larger than 1 MiB"));
+        assert!(read(list).starts_with("line 1: the list is larger than 1 MiB"));
+    }
+
+    #[test]
+    fn read_latin1_names_the_line_and_the_byte() {
+        let message = read(b"{}\n{\n\"name\": \"caf\xe9\"}\n");
+        assert!(message.starts_with("1:{} line 3: byte 0xe9"), "{message}");
     }
 
     #[test]
@@ -361,6 +309,7 @@ mod tests {
                 "1:{\"a\":1} line 2: this is not JSON: `,` or `}` is missing",
             ),
             ("{\"a\":1}\n{\"a\":2\n", "1:{\"a\":1} line 2: this is not JSON: unexpected end of input"),
+            ("{}\n\u{feff}{}\n", "1:{} line 2: remove the byte order mark"),
             ("# nightly\n{\"a\":1}\n", "line 1: this is not JSON: JSON does not allow comments"),
             ("{\"a\":1}\nls -l\n", "1:{\"a\":1} line 2: this is not JSON; for a file with one command per line"),
             ("{\"a\":1}\n17\n", "1:{\"a\":1} line 2: a spec must be a JSON object, not `17`"),
