@@ -98,7 +98,7 @@ def code_blocks(page: str, language: str) -> list[str]:
 
 
 def first_page_module() -> str:
-    (module,) = code_blocks("README.md", "python")
+    (module,) = code_blocks("getting-started.md", "python")
     return module
 
 
@@ -122,7 +122,8 @@ def submit_call(client: raftq.Client, function: str, *arguments: object, **field
 
 
 def test_first_page_runs_a_command(tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
-    command, *expected = code_blocks("README.md", "console")[0].splitlines()
+    (block,) = (block for block in code_blocks("getting-started.md", "console") if "echo hello" in block)
+    command, *expected = block.splitlines()
     # The page shows the output on a terminal, for the first job of a node.
     terminal = ["script", "-qec", command.removeprefix("$ "), "/dev/null"]
     printed = run(*terminal, cwd=tmp_path, env=environment, stdin=subprocess.DEVNULL)
@@ -132,7 +133,8 @@ def test_first_page_runs_a_command(tmp_path: pathlib.Path, environment: dict[str
 
 def test_first_page_runs_a_function(cluster: JoinedCluster, tmp_path: pathlib.Path, environment: dict[str, str]) -> None:
     (tmp_path / "tasks.py").write_text(first_page_module())
-    install, start_worker, call, expected = code_blocks("README.md", "console")[1].splitlines()
+    (block,) = (block for block in code_blocks("getting-started.md", "console") if "raftq-python" in block)
+    install, start_worker, call, expected, _stop_worker = block.splitlines()
     assert install.startswith("$ pip install ")
     script = f"{start_worker[2:]}\ntrap 'kill $!; wait' EXIT\n{call[2:]}"
     assert run("sh", "-c", with_worker_token(cluster, script), cwd=tmp_path, env=environment) == f"{expected}\n"

@@ -97,7 +97,7 @@ before(async () => {
   mkdirSync(join(project, "node_modules"));
   symlinkSync(PACKAGE, join(project, "node_modules/raftq"));
   symlinkSync(join(PACKAGE, "node_modules/@types"), join(project, "node_modules/@types"));
-  writeFileSync(join(project, "jobs.mts"), codeBlocks("README.md", "ts")[0]);
+  writeFileSync(join(project, "jobs.mts"), codeBlocks("getting-started.md", "ts")[0]);
   writeFileSync(join(project, "package.json"), '{"type": "module"}');
   writeFileSync(join(project, "application.ts"), APPLICATION);
   writeFileSync(join(project, "production-worker.mts"), codeBlocks("guides/production.md", "ts")[0]);
@@ -128,7 +128,7 @@ function programName(page) {
 }
 
 function guideProgram(page) {
-  const [setup] = codeBlocks("README.md", "ts")[0].split("void worker.run();");
+  const [setup] = codeBlocks("getting-started.md", "ts")[0].split("void worker.run();");
   // The production guide begins with a complete program, which has its own test.
   const blocks = codeBlocks(page, "ts").slice(page === "guides/production.md" ? 1 : 0);
   const statements = blocks.join("").split(STATEMENT_START);
@@ -155,7 +155,8 @@ async function compile(files) {
 // The programs mostly wait, and each has its own kinds of jobs.
 describe("examples", { concurrency: true }, () => {
   test("run_first_page_prints_the_documented_output", async () => {
-    const [, output] = codeBlocks("README.md", "console")[2].split("$ npx tsx jobs.mts\n");
+    const block = codeBlocks("getting-started.md", "console").find((text) => text.includes("$ npx tsx "));
+    const [, output] = block.split("$ npx tsx jobs.mts\n");
     assert.deepEqual(await runNode(["jobs.mjs"]), [output.trim()]);
   });
 

@@ -21,24 +21,19 @@ use crate::harness::{
     skip,
 };
 
+const TUTORIAL: &str = "docs/getting-started.md";
+
 #[test]
 fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
-    let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
-    if let Some(program) = ["curl", "python3"].into_iter().find(is_missing) {
-        return skip(Tier::Quick, &format!("{program} is not installed"));
-    }
     let cluster = Cluster::builder().configure();
     create_checkout(&cluster);
-    install_python_example(&cluster);
     let examples: Vec<Example> = console_blocks("README.md", "").into_iter().flatten().collect();
     assert!(examples[0].command.starts_with("scripts/quickstart"), "{}", examples[0].command);
-    assert!(examples[1].command.starts_with("scripts/test "), "{}", examples[1].command);
+    assert!(examples.iter().any(|example| example.command.starts_with("scripts/test ")));
 
     let transcript = run_in_terminal(&cluster, &examples, |command| match command {
         // This test is part of that script.
         _ if command.starts_with("scripts/test ") => "true".to_owned(),
-        // pip needs the network. The Python client's tests cover the installation.
-        _ if command.contains("pip install") => "export PATH=$PWD/bin:$PATH PYTHONPATH=$PWD/client".to_owned(),
         _ => with_test_addresses(&cluster, command),
     });
     // These nodes have their own sessions, so they would outlive a failed shell.
@@ -49,9 +44,16 @@ fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
 
 #[test]
 fn follow_tutorial_through_a_failover_prints_the_documented_output() {
+    if Command::new("python3").arg("--version").output().is_err() {
+        return skip(Tier::Quick, "python3 is not installed");
+    }
     let cluster = Cluster::builder().configure();
+    install_python_example(&cluster);
     let _processes = BackgroundProcesses(cluster.directory().join("raftq-tutorial"));
-    let examples: Vec<Example> = console_blocks("docs/getting-started.md", "").into_iter().flatten().collect();
+    // The TypeScript client's tests run the block that needs npm.
+    let needs_npm = |block: &Vec<Example>| block.iter().any(|example| example.command.starts_with("npm "));
+    let blocks = console_blocks(TUTORIAL, "").into_iter().filter(|block| !needs_npm(block));
+    let examples: Vec<Example> = blocks.flatten().collect();
 
     let transcript = run_in_terminal(&cluster, &examples, |command| match command {
         _ if command.starts_with("mkdir ") => {
@@ -61,6 +63,10 @@ fn follow_tutorial_through_a_failover_prints_the_documented_output() {
         _ if command.starts_with("raftq node --data-dir ") => {
             let addresses = format!("RAFTQ_API={} RAFTQ_PEER={}", cluster.node(1).api, cluster.node(1).peer);
             format!("{addresses} {command}\nuntil raftq list; do sleep 0.1; done")
+        }
+        // pip needs the network. The Python client's tests cover the installation.
+        _ if command.starts_with("pip install ") => {
+            "cp ../tasks.py . && export PATH=$PWD/../bin:$PATH PYTHONPATH=$PWD/../client".to_owned()
         }
         _ if command.starts_with("raftq cluster init ") => {
             format!("unset RAFTQ_SERVER\n{command} --api {} --peer {}", cluster.node(1).api, cluster.node(1).peer)
@@ -106,7 +112,7 @@ fn repository(path: &str) -> PathBuf {
 /// Makes the cluster's directory look like a checkout in which the quick start binary is already built.
 fn create_checkout(cluster: &Cluster) {
     let checkout = cluster.directory();
-    for directory in ["bin", "cluster-config", "target/debug"] {
+    for directory in ["cluster-config", "target/debug"] {
         fs::create_dir_all(checkout.join(directory)).expect("a directory can be created");
     }
     symlink(repository("scripts"), checkout.join("scripts")).expect("a link can be created");
@@ -119,10 +125,10 @@ fn create_checkout(cluster: &Cluster) {
     }
 }
 
-/// Writes the README's `tasks.py`, and provides the Python client from the source tree.
+/// Writes the tutorial's `tasks.py`, and provides the Python client from the source tree.
 fn install_python_example(cluster: &Cluster) {
-    let readme = fs::read_to_string(repository("README.md")).expect("the README exists");
-    let (_, rest) = readme.split_once("```python\n").expect("the README has a Python example");
+    let page = fs::read_to_string(repository(TUTORIAL)).expect("the tutorial exists");
+    let (_, rest) = page.split_once("```python\n").expect("the tutorial has a Python example");
     let (module, _) = rest.split_once("```").expect("the code block is closed");
     fs::write(cluster.directory().join("tasks.py"), module).expect("a file can be written");
     symlink(repository("clients/python/src"), cluster.directory().join("client")).expect("a link can be created");
@@ -130,7 +136,10 @@ fn install_python_example(cluster: &Cluster) {
 }
 
 fn write_program(cluster: &Cluster, name: &str, command: &str) {
-    let path = cluster.directory().join("bin").join(name);
+    let directory = cluster.directory().join("bin");
+    fs::create_dir_all(&directory).expect("a directory can be created");
+
+    let path = directory.join(name);
     fs::write(&path, format!("#!/bin/sh\n{command}\n")).expect("a file can be written");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the owner can change the mode");
 }
