@@ -254,7 +254,7 @@ groups:
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: More than a tenth of the jobs fail. `raftq list --status buried,error` shows them.
+          summary: More than a tenth of the jobs fail. `raftq list --state failed` shows them.
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqJobsLost
@@ -272,7 +272,7 @@ groups:
         for: 2m
         labels: { severity: ticket }
         annotations:
-          summary: Jobs were buried and wait for somebody. `raftq list --status buried` shows them.
+          summary: Jobs have failed or were put on hold. `raftq list --state failed,on-hold` shows them.
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqLeasesExpire

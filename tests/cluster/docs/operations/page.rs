@@ -16,7 +16,7 @@ const ELSEWHERE: [(&str, &str); 15] = [
     ("Restore a deployed cluster", "tests/cluster/docs/operations/joined.rs"),
     ("Restore a multi-node cluster", "tests/cluster/admin/backup.rs"),
     ("Effects of a restore", "tests/cluster/admin/backup.rs"),
-    ("Upgrades", "tests/cluster/upgrade/rolling.rs"),
+    ("Rolling upgrade", "tests/cluster/upgrade/rolling.rs"),
     ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),
 ];
