@@ -13,7 +13,6 @@ use std::{
 use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
 use raftq_common::os::disk::usable_disk_space;
-use raftq_core::{is_large_batch, rewrite_large_batch};
 use raftq_types::{applied::CommandResponse, command::CommandRequest, feature_level::FeatureLevel, refusal::Refusal};
 use tokio::{
     runtime::Handle,
@@ -52,7 +51,10 @@ use crate::{
         pool::{CallError, ConnectionKind, PeerPool},
     },
     snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
-    state::{apply::Applier, replica::Replica},
+    state::{
+        apply::Applier,
+        replica::{Replica, StateSummary},
+    },
     status::{ExpectedMember, KnownLeader, Leadership, RangeHashStatus},
     storage::{ClusterId, DataDir, DiskId, DiskIdentity, Journal},
     types::{LeaderId, Member, StoredMembership, TypeConfig},
@@ -97,6 +99,8 @@ pub struct NodeCore {
     pub problem: watch::Sender<Option<String>>,
     /// The members that have a leader although this node has none.
     pub members_with_leader: watch::Sender<BTreeSet<u64>>,
+    /// The reachable members that support or allow no served feature level.
+    pub outdated_members: watch::Sender<BTreeSet<u64>>,
     /// The latest comparison of the members' wall clocks.
     pub wall_clock: watch::Sender<ClockConsensus>,
     pub peer_identities: PeerIdentities,
@@ -219,9 +223,9 @@ impl NodeCore {
         term <= self.deposed_term.load(Ordering::Relaxed)
     }
 
-    /// Whether this node is the leader and has applied all entries of earlier leaders.
+    /// Whether this node is the leader, has applied all entries of earlier leaders, and serves requests.
     pub(crate) fn has_taken_over(&self) -> bool {
-        let Some(leader) = self.own_leadership() else { return false };
+        let Some(leader) = self.own_leadership().filter(|_| self.is_serving()) else { return false };
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         // A new leader first writes an entry in its new term.
@@ -229,8 +233,30 @@ impl NodeCore {
         applied == Some(leader.term)
     }
 
+    /// Waits until the entries of earlier leaders are applied. A new leader starts with an empty entry, which
+    /// follows all of them. Returns `None` if this node's term ends first.
+    pub(crate) async fn wait_for_inherited_log(&self, leader: LeaderId) -> Option<StateSummary> {
+        // Subscribing before the first check ensures that no change is missed.
+        let mut index = self.replica.watch_index();
+        let mut metrics = self.raft.server_metrics();
+        loop {
+            let applied = self.replica.summary();
+            if applied.log_id.is_some_and(|id| id.leader_id >= leader) {
+                return Some(applied);
+            }
+            if self.own_leadership() != Some(leader) {
+                return None;
+            }
+
+            tokio::select! {
+                changed = index.changed() => changed.ok()?,
+                changed = metrics.changed() => changed.ok()?,
+            }
+        }
+    }
+
     pub fn propose(
-        &self,
+        self: &Arc<Self>,
         request: CommandRequest,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
@@ -242,7 +268,7 @@ impl NodeCore {
         mut request: CommandRequest,
         deadline: Instant,
     ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
-        let proposals = self.prepare_proposal(&mut request).ok()?;
+        let proposals = self.prepare_proposal(&request).ok()?;
         if !admit(*self.disk_state.borrow(), &mut request.command) {
             return None;
         }
@@ -251,18 +277,32 @@ impl NodeCore {
 
     /// Proposes a request. Every request enters the log through this method, regardless of its origin.
     pub fn propose_with(
+        self: &Arc<Self>,
+        request: CommandRequest,
+        companions: Vec<Companion>,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
+        if self.is_serving() {
+            return Either::Left(self.enqueue_proposal(request, companions, deadline));
+        }
+
+        let core = Arc::clone(self);
+        let delayed = async move {
+            core.wait_until_serving(deadline).await.map_err(|_| ProposeError::NotLeader { leader: None })?;
+            core.enqueue_proposal(request, companions, deadline).await
+        };
+        Either::Right(delayed.boxed())
+    }
+
+    fn enqueue_proposal(
         &self,
         mut request: CommandRequest,
         companions: Vec<Companion>,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        let proposals = match self.prepare_proposal(&mut request) {
+        let proposals = match self.prepare_proposal(&request) {
             Ok(proposals) => proposals,
-            Err(EarlyRejection::Level(refusal)) => {
-                let index = self.replica.summary().index;
-                let response = CommandResponse::Refused(refusal);
-                return Either::Right(ready(Ok(CommittedResponse { index, answer: response })));
-            }
+            Err(EarlyRejection::Level(refusal)) => return Either::Right(ready(Ok(self.level_response(refusal)))),
             Err(EarlyRejection::NotLeader { leader }) => {
                 return Either::Right(ready(Err(ProposeError::NotLeader { leader })));
             }
@@ -279,37 +319,32 @@ impl NodeCore {
         })
     }
 
-    /// Adapts the request to the active feature level, and returns the proposer's queue.
-    fn prepare_proposal(&self, request: &mut CommandRequest) -> Result<&ProposalSender, EarlyRejection> {
+    /// Checks the request against the active feature level, and returns the proposer's queue.
+    fn prepare_proposal(&self, request: &CommandRequest) -> Result<&ProposalSender, EarlyRejection> {
+        let level = self.replica.summary().feature_level;
+        if level < FeatureLevel::OLDEST_SERVED {
+            return Err(EarlyRejection::NotLeader { leader: None });
+        }
         let Some(proposals) = self.proposals.get().filter(|_| self.own_leadership().is_some()) else {
             let leader = self.leader().filter(|leader| leader.id != self.options.id);
             return Err(EarlyRejection::NotLeader { leader });
         };
 
         // Below this node's own level, some members may run an older version, and they must decode the entry too.
-        let level = self.replica.summary().feature_level;
         if level < self.replica.supported_level {
-            self.downgrade_request(request, level);
-            if !level.rules().bounded_job_texts && is_large_batch(&mut request.command) {
-                let guard = self.replica.read();
-                rewrite_large_batch(&mut request.command, guard.state(), &guard);
-            }
-            if let Err(refusal) = request.command.check_level(level) {
-                return Err(EarlyRejection::Level(self.explain_level_refusal(refusal)));
-            }
+            let checked = request.command.check_level(level);
+            checked.map_err(|refusal| EarlyRejection::Level(self.explain_level_refusal(refusal)))?;
         }
         Ok(proposals)
     }
 
-    /// Expresses a request in the terms of an older level, and refuses the jobs that need a newer one.
-    fn downgrade_request(&self, request: &mut CommandRequest, level: FeatureLevel) {
-        request.command.downgrade(level.rules());
-        request.command.refuse_newer_with(level, &|refusal| self.explain_level_refusal(refusal));
+    fn level_response(&self, refusal: Refusal) -> CommittedResponse {
+        CommittedResponse { index: self.replica.summary().index, answer: CommandResponse::Refused(refusal) }
     }
 
     /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
     pub async fn propose_or_forward(
-        &self,
+        self: &Arc<Self>,
         request: CommandRequest,
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
@@ -325,13 +360,12 @@ impl NodeCore {
     async fn forward_proposal(
         &self,
         leader: &KnownLeader,
-        mut request: CommandRequest,
+        request: CommandRequest,
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
-        // The leader may run an older version, which cannot decode newer jobs and so cannot reject them.
-        let level = self.replica.summary().feature_level;
-        if level < self.replica.supported_level {
-            self.downgrade_request(&mut request, level);
+        // The leader may run an older version, which cannot decode a newer command and so cannot reject it.
+        if let Err(refusal) = request.command.check_level(self.replica.summary().feature_level) {
+            return Ok(self.level_response(self.explain_level_refusal(refusal)));
         }
 
         // Check the size locally, because the leader could only report a generic failure.
@@ -350,7 +384,7 @@ impl NodeCore {
     }
 
     pub(crate) async fn handle_forwarded_proposal(
-        &self,
+        self: &Arc<Self>,
         proposal: ForwardedProposal,
     ) -> Result<CommittedResponse, PeerRejection> {
         let deadline = Instant::now() + Duration::from_millis(proposal.within_ms);

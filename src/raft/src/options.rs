@@ -124,7 +124,7 @@ pub struct RaftOptions {
     /// How often the members' state hashes are compared.
     pub hash_interval: Duration,
     /// The newest feature level that this node supports. Always [`FeatureLevel::NEWEST`], except in tests that simulate
-    /// other versions.
+    /// other versions. Below [`FeatureLevel::OLDEST_SERVED`], the node only votes and replays.
     pub feature_level: FeatureLevel,
     pub program: RecoveryPolicy,
     /// Replaces the reserve that follows from a disk's size, for tests that simulate a full disk.

@@ -426,6 +426,8 @@ impl NodeCore {
         // The first leader starts its term by appending an entry.
         let first_entry = counters.restoration.index.0 + 1;
         let has_leader = self.wait_until_applied(first_entry, Instant::now() + LEADER_TIMEOUT).await.is_ok();
+        // Requests wait for the level too, so the cluster is usable even if this wait fails.
+        _ = self.wait_until_serving(Instant::now() + LEADER_TIMEOUT).await;
 
         counters.wait_for_clock().await;
         has_leader

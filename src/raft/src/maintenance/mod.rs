@@ -16,6 +16,7 @@ use std::{
 
 use futures::future::join_all;
 use openraft::{Instant as _, LogIdOptionExt};
+use raftq_types::feature_level::FeatureLevel;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
@@ -220,10 +221,14 @@ impl MaintenanceTask {
             self.stall.compare_applied(&self.core, &replies);
             self.core.check_disk_space(&replies);
             self.core.compare_wall_clocks(&replies);
+            self.core.finish_interrupted_change().await;
+            // An unserved level has its own task, and gets no other entries.
+            if !self.core.is_serving() {
+                return;
+            }
+
             self.compare_hashes(&replies).await;
             self.compare_rows().await;
-            self.core.finish_interrupted_change().await;
-
             if let Some(level) = self.core.level_to_raise(&replies) {
                 self.append_entry(EntryBody::FeatureLevel(level)).await;
             }
@@ -234,7 +239,8 @@ impl MaintenanceTask {
         }
 
         let applied = *self.core.replica.watch_index().borrow();
-        if self.last_mark.elapsed() >= self.core.options.raft.hash_interval && applied > self.marked_at {
+        let is_mark_due = self.last_mark.elapsed() >= self.core.options.raft.hash_interval && applied > self.marked_at;
+        if is_mark_due && self.core.is_serving() {
             self.last_mark = Instant::now();
             self.append_entry(EntryBody::HashMark).await;
             // The mark and verdict entries must not trigger another mark.
@@ -304,6 +310,9 @@ impl NodeCore {
         });
         let mut replies: BTreeMap<u64, StatusReply> = join_all(requests).await.into_iter().flatten().collect();
         replies.insert(self.options.id, self.local_status());
+
+        let outdated = replies.iter().filter(|(_, reply)| reply.knows < FeatureLevel::OLDEST_SERVED);
+        self.outdated_members.send_replace(outdated.map(|(&id, _)| id).collect());
         replies
     }
 

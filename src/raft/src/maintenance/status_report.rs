@@ -21,7 +21,10 @@ impl NodeCore {
     /// Why this node does not serve requests, if it knows.
     pub fn problem(&self) -> Option<String> {
         let known = self.problem.borrow().clone();
-        known.or_else(|| self.cut_off_reason()).or_else(|| self.has_lost_quorum().then(|| QUORUM_LOST.to_owned()))
+        known
+            .or_else(|| self.cut_off_reason())
+            .or_else(|| self.has_lost_quorum().then(|| QUORUM_LOST.to_owned()))
+            .or_else(|| self.level_problem())
     }
 
     fn cut_off_reason(&self) -> Option<String> {
@@ -60,7 +63,7 @@ impl NodeCore {
         let leader = leader.filter(|_| !self.has_lost_quorum());
         let summary = self.replica.summary();
         let is_cut_off = leader.is_none() && self.cut_off_reason().is_some();
-        let problem = self.problem().filter(|_| leader.is_none());
+        let problem = if leader.is_none() { self.problem() } else { self.level_problem() };
 
         // Release the borrow before building the status. Borrowing a watch channel twice deadlocks if a writer arrives
         // in between.
@@ -78,7 +81,8 @@ impl NodeCore {
             leader,
             problem,
             is_cut_off,
-            remarks: [self.disk_warnings(), self.snapshot_warnings(), self.config_warnings()].concat(),
+            remarks: [self.disk_warnings(), self.snapshot_warnings(), self.config_warnings(), self.level_warnings()]
+                .concat(),
             open_address: self.insecure_address().map(str::to_owned),
             reachable_address: self.options.exposure.address.clone(),
             applied: summary.index,

@@ -3,7 +3,6 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_common::tls::CertificateReport;
-use raftq_types::refusal::Refusal;
 use tokio::time::Instant;
 
 use super::Node;
@@ -16,11 +15,6 @@ use crate::{
 };
 
 impl Node {
-    /// Names the pin, if any, in a rejection that a check of the feature level has returned.
-    pub fn explain_level_refusal(&self, refusal: Refusal) -> Refusal {
-        self.core.explain_level_refusal(refusal)
-    }
-
     /// Returns the client addresses of the members, unless they equal `known`. The comparison does not allocate.
     pub fn changed_member_addresses(&self, known: &[String]) -> Option<Vec<String>> {
         let stored = self.core.membership();

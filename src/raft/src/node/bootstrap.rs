@@ -12,7 +12,6 @@ use crate::{
         recover::{RecoverError, RecoverOptions, RecoveryOutcome},
         restore::{RestoreError, RestoreOptions, RestoreOutcome},
     },
-    leadership::read_index::{Consistency, ReadError},
     membership::insecure_guard::ExposureError,
     snapshot::TempSnapshotFile,
 };
@@ -62,13 +61,12 @@ impl Node {
         self.run_to_completion(async move { core.recover(options).await }).await?
     }
 
-    /// A leader can have a majority that this node cannot reach itself. A linearizable read finds that out.
+    /// A leader can have a majority that this node cannot reach itself. A read index finds that out.
     async fn has_confirmed_leader(&self) -> bool {
         if self.core.leader().is_none() {
             return false;
         }
-        let view = self.view(Consistency::Linearizable, 0, Instant::now() + LEADER_CHECK_TIMEOUT).await;
-        matches!(view, Ok(_) | Err(ReadError::Behind { .. }))
+        self.read_indexes.get(Instant::now() + LEADER_CHECK_TIMEOUT).await.is_ok()
     }
 
     /// Runs `work` in a task that only a shutdown cancels.

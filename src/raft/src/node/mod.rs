@@ -3,6 +3,7 @@
 
 mod admin;
 mod bootstrap;
+mod level;
 mod opened_storage;
 pub mod read_start;
 
@@ -92,6 +93,12 @@ pub enum OpenError {
         marker.display()
     )]
     Superseded { data_dir: PathBuf, marker: PathBuf },
+    #[error(
+        "cannot start: feature_level_max is {max}, but this version serves only from feature level {}; raise or remove \
+         feature_level_max in this node's configuration file or its drop-in files",
+        FeatureLevel::OLDEST_SERVED
+    )]
+    PinTooLow { max: FeatureLevel },
     /// A committed entry could not be replayed.
     #[error(transparent)]
     Replay(Box<FatalError>),
@@ -151,6 +158,10 @@ impl Node {
     }
 
     async fn open_components(options: NodeOptions, timer: PreciseTimer) -> Result<Self, OpenError> {
+        if let Some(max) = options.level_max.get().filter(|max| *max < FeatureLevel::OLDEST_SERVED) {
+            return Err(OpenError::PinTooLow { max });
+        }
+
         let data = DataDir::new(&options.data_dir);
         let fatal_error = FatalErrorSlot::new();
         let storage = OpenedStorage::open_on_blocking_thread(data.clone(), &options, fatal_error.clone()).await?;
@@ -234,6 +245,7 @@ impl Node {
             wall_clock: watch::Sender::default(),
             problem: watch::Sender::new(None),
             members_with_leader: watch::Sender::default(),
+            outdated_members: watch::Sender::default(),
             lease: LeaderLeaseClock::default(),
             permit_terms: Arc::default(),
             range_hash: watch::Sender::default(),
@@ -270,6 +282,7 @@ impl Node {
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", read_index_task.run());
         node.spawn("the maintenance task", MaintenanceTask::new(Arc::clone(&node.core)).run());
+        node.spawn("the task that raises an old level", Arc::clone(&node.core).raise_to_served_level());
         node.spawn("the disk space check", Arc::clone(&node.core).watch_compaction_space());
         node.spawn("the compaction task", CompactionTask::new(Arc::clone(&node.core)).run());
         node.spawn("the snapshot space check", Arc::clone(&node.core).watch_snapshot_space());
@@ -380,10 +393,11 @@ impl Node {
     }
 
     /// A view at `min_index` or later. If `consistency` is linearizable, it includes everything acknowledged before
-    /// this call.
+    /// this call. A local view also works at an unserved level, because the status and the health report need it, so
+    /// a client's local read must call [`Self::wait_until_serving`] first.
     ///
     /// # Errors
-    /// Fails if no leader confirmed the index, or this node did not catch up, before `deadline`.
+    /// Fails if no leader confirmed the index, or this node did not catch up to a served level, before `deadline`.
     pub async fn view(
         &self,
         consistency: Consistency,
@@ -397,6 +411,9 @@ impl Node {
 
         let at_least = read_index.max(min_index);
         self.core.wait_until_applied(at_least, deadline).await?;
+        if consistency == Consistency::Linearizable && !self.is_serving() {
+            Box::pin(self.wait_until_serving(deadline)).await?;
+        }
         Ok(StateView::open(Arc::clone(&self.core.replica), at_least).await)
     }
 
@@ -416,21 +433,6 @@ impl Node {
 
     pub fn status(&self) -> RaftStatus {
         self.core.status()
-    }
-
-    /// The active feature level on this node.
-    pub fn feature_level(&self) -> FeatureLevel {
-        self.core.replica.summary().feature_level
-    }
-
-    /// Whether this is a new cluster whose leader is about to raise the feature level.
-    pub fn is_choosing_initial_level(&self) -> bool {
-        self.core.is_choosing_initial_level() && self.core.leader().is_some()
-    }
-
-    /// Waits until the initial feature level is chosen, or until `deadline`.
-    pub async fn wait_for_initial_level(&self, deadline: Instant) {
-        self.core.wait_for_initial_level(deadline).await;
     }
 
     /// The memory that the state store uses.
@@ -465,8 +467,8 @@ impl Node {
         Some(raftq_types::job::LeaderTerm { term: leader.term, node: leader.node_id, incarnation })
     }
 
-    /// Whether this node is the leader and has applied all entries of earlier leaders. Until then its state can be
-    /// stale.
+    /// Whether this node is the leader, has applied all entries of earlier leaders, and serves requests. Until then its
+    /// state can be stale.
     pub fn has_taken_over(&self) -> bool {
         self.core.has_taken_over()
     }

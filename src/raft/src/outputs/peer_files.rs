@@ -15,7 +15,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 impl NodeCore {
     /// Whether another member's machine has one of these files or directories.
     pub(crate) async fn exists_on_peer(&self, paths: Vec<String>) -> bool {
-        if paths.is_empty() || !self.replica.summary().feature_level.rules().start_failures_try_other_workers {
+        if paths.is_empty() {
             return false;
         }
 

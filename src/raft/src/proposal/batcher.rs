@@ -198,8 +198,11 @@ impl Proposer {
 
         // A new term continues from its predecessor's last entry, so that the cluster clock never goes backward.
         let elapsed_ms = self.core.options.clock.elapsed_ms();
-        let EntryClocks { cluster, wall } = self.last_logged_clocks(leader).await?;
-        self.core.choose_initial_level(leader).await?;
+        let EntryClocks { cluster, wall } = self.core.wait_for_inherited_log(leader).await?.clocks;
+        // The requests can have been queued before a restore replaced the state with one of an old level.
+        if !self.core.is_serving() {
+            return None;
+        }
         self.wait_for_clock_comparison().await;
 
         self.term_clock = Some(TermClock {
@@ -217,28 +220,6 @@ impl Proposer {
     async fn wait_for_clock_comparison(&self) {
         let mut wall_clock = self.core.wall_clock.subscribe();
         drop(timeout(COMPARISON_TIMEOUT, wall_clock.wait_for(ClockConsensus::is_known)).await);
-    }
-
-    /// Waits for the last clock reading in the log. A new leader starts with an empty entry. Once that entry is
-    /// applied, all earlier entries have been applied too.
-    async fn last_logged_clocks(&self, leader: LeaderId) -> Option<EntryClocks> {
-        // Subscribing before the first check ensures that no change is missed.
-        let mut index = self.core.replica.watch_index();
-        let mut metrics = self.core.raft.server_metrics();
-        loop {
-            let applied = self.core.replica.summary();
-            if applied.log_id.is_some_and(|id| id.leader_id >= leader) {
-                return Some(applied.clocks);
-            }
-            if self.core.own_leadership() != Some(leader) {
-                return None;
-            }
-
-            tokio::select! {
-                changed = index.changed() => changed.ok()?,
-                changed = openraft::async_runtime::WatchReceiver::changed(&mut metrics) => changed.ok()?,
-            }
-        }
     }
 }
 

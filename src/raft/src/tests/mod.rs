@@ -15,6 +15,7 @@ mod features;
 mod large;
 mod members;
 mod nemesis;
+mod old_levels;
 mod output_evacuation;
 mod permits;
 mod recoveries;

@@ -3,7 +3,6 @@
 use futures::TryStreamExt;
 use raftq_types::{
     command::{Claim, ClaimTarget, LeaseAction, LeaseItem},
-    feature_level::FeatureLevel,
     ids::LeaseId,
     job::{Depends, FinalStatuses, JobRef},
 };
@@ -330,7 +329,6 @@ async fn small_backup() -> Vec<u8> {
 async fn backup_is_complete_while_job_waits_for_group() {
     let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
-    wait_until("jobs may wait for groups", async || leader.status().feature_level >= FeatureLevel(4)).await;
     let op = OpSpec::new("task", Payload::Text("a day".into()));
     let member = Spec { groups: ["night".into()].into(), ..Spec::of_ops(vec![op.clone()]) };
     let depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];

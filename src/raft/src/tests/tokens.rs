@@ -19,7 +19,6 @@ async fn members_with_skewed_clocks_agree_on_token_expiry() {
         let other = cluster.join(cluster.nodes.len() as u64 + 1).await;
         leader.add_member(None, &other.peer_address()).await.unwrap();
     }
-    wait_until("tokens are supported", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
     leader.propose(tick(), test_deadline()).await.unwrap();
 
     let token = NewToken {

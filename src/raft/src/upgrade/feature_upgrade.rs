@@ -4,6 +4,10 @@
 //! including learners, has reported support for the new level. An unreachable member delays the upgrade. A node that
 //! encounters an unsupported level cannot interpret the entries that follow, so it stops and keeps its data.
 //!
+//! A cluster [serves nothing](super::serving) below [`FeatureLevel::OLDEST_SERVED`], so it cannot wait for a member that
+//! may be gone. To leave such a level, a majority is enough, as long as it includes every reachable member. An absent
+//! member that returns with an old release stops at the new level's entry, and catches up once it is upgraded.
+//!
 //! An operator can pin (hold) the level on a node. The node then reports at most the pinned level, so leaders of every
 //! version wait for it. Pinning does not change what the node can read. A command in the log was rejected as an
 //! alternative: the previous release could not read it, and the purpose of pinning is to allow a rollback to that
@@ -15,25 +19,18 @@ use std::{
 };
 
 use futures::future::join_all;
-use raftq_types::{command::EntryClocks, feature_level::FeatureLevel};
-use tokio::{
-    sync::oneshot,
-    time::{Instant, timeout_at},
-};
+use raftq_types::feature_level::FeatureLevel;
+use tokio::sync::oneshot;
 
 use crate::{
+    membership::quorum::is_majority,
     node_core::NodeCore,
-    rpc::{
-        message::{LevelReply, LevelRequest, RpcKind, StatusReply},
-        pool::CallError,
-    },
+    rpc::message::{LevelReply, LevelRequest, RpcKind, StatusReply},
     types::{EntryBody, LeaderId, Payload, ProposalCallback},
     upgrade::level_pin::LevelPin,
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
-/// How long the first write of a new cluster waits for the members to report their versions.
-const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl LevelReply {
     /// The newest level that the member both knows and allows.
@@ -51,23 +48,15 @@ pub enum LocalPinEffect {
 }
 
 impl NodeCore {
-    /// Whether the cluster is new and its initial feature level is undecided: no request has been applied, and the
-    /// level can still rise.
-    pub(crate) fn is_choosing_initial_level(&self) -> bool {
-        let applied = self.replica.summary();
-        applied.clocks == EntryClocks::default() && applied.feature_level < self.local_level().allowed_level()
-    }
-
-    /// Raises the level of a new cluster, and waits until the level is applied. The leader calls this before it
-    /// proposes the first request, so that no job is created under the rules of the first release. If a member does not
-    /// respond, its version is unknown and the level stays.
-    ///
-    /// Returns `None` if the level could not be written. The caller must then try again before it proposes anything.
-    pub(crate) async fn choose_initial_level(&self, leader: LeaderId) -> Option<()> {
-        if !self.is_choosing_initial_level() {
+    /// Raises an unserved level, and waits until the new level is applied. Returns `None` if that is not possible yet.
+    pub(super) async fn try_raise_level(&self, leader: LeaderId) -> Option<()> {
+        // Until the inherited log is applied, an old cluster can look like a new one.
+        self.wait_for_inherited_log(leader).await?;
+        if self.is_serving() {
             return Some(());
         }
-        let Some(level) = self.level_to_raise(&self.member_statuses(BOOTSTRAP_TIMEOUT).await) else { return Some(()) };
+
+        let level = self.level_to_raise(&self.member_statuses(REQUEST_TIMEOUT).await)?;
         let (done, result) = oneshot::channel();
         let responder = ProposalCallback::new(move |result| drop(done.send(result)));
         self.raft
@@ -79,22 +68,32 @@ impl NodeCore {
         result.await.ok()?.ok().map(drop)
     }
 
-    /// Waits until the leader has chosen the level of a new cluster, or until `deadline`.
-    pub(crate) async fn wait_for_initial_level(&self, deadline: Instant) {
-        let mut applied = self.replica.watch_index();
-        let chosen = applied.wait_for(|_| !self.is_choosing_initial_level());
-        drop(timeout_at(deadline.min(Instant::now() + BOOTSTRAP_TIMEOUT), chosen).await);
-    }
-
-    /// The newest level that every member supports and allows, if that level is not active yet.
+    /// The level that the members' `replies` allow, if that level is served and not active yet.
     pub(crate) fn level_to_raise(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<FeatureLevel> {
-        let membership = self.membership();
+        let stored = self.membership();
+        let membership = stored.membership();
         // A leader that has replaced itself remains the leader briefly, and may not support the same levels as its
         // successors.
-        membership.membership().get_node(&self.options.id)?;
-        let known = membership.membership().nodes().map(|(id, _)| Some(replies.get(id)?.knows));
-        let known_by_all = known.collect::<Option<Vec<_>>>()?.into_iter().min()?;
-        (known_by_all > self.replica.summary().feature_level).then_some(known_by_all)
+        membership.get_node(&self.options.id)?;
+
+        let applied = self.replica.summary();
+        let (present, absent): (BTreeSet<u64>, BTreeSet<u64>) =
+            membership.nodes().map(|(&id, _)| id).partition(|id| replies.contains_key(id));
+        let mut level = present.iter().map(|id| replies[id].knows).min()?;
+
+        if !absent.is_empty() {
+            let has_majority = membership.get_joint_config().iter().all(|voters| is_majority(voters, &present));
+            // A member that answers heartbeats is only slow, and may run an old release.
+            let has_all_reachable = self.recently_responsive()?.is_disjoint(&absent);
+            if applied.feature_level >= FeatureLevel::OLDEST_SERVED || !has_majority || !has_all_reachable {
+                return None;
+            }
+            // Existing data goes no further than it must, so that it can still be rolled back.
+            if !applied.is_new_cluster() {
+                level = level.min(FeatureLevel::OLDEST_SERVED);
+            }
+        }
+        (level >= FeatureLevel::OLDEST_SERVED && level > applied.feature_level).then_some(level)
     }
 
     /// Queries the members in `replies` for the highest level that they allow. The remaining members keep their last
@@ -102,14 +101,9 @@ impl NodeCore {
     pub(crate) async fn query_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
         let membership = self.membership();
         let members = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        let calls = members.filter_map(|(&id, member)| Some((id, member, replies.get(&id)?)));
-        let calls = calls.map(|(id, member, reply)| async move {
-            match self.call_member((id, member), RpcKind::Level, &LevelRequest, REQUEST_TIMEOUT).await {
-                Ok(level) => Some((id, level)),
-                // The member's version supports neither this request nor pinning.
-                Err(CallError::Rejected { .. }) => Some((id, LevelReply { knows: reply.knows, max: None })),
-                Err(_) => None,
-            }
+        let calls = members.filter(|(id, _)| replies.contains_key(id)).map(|(&id, member)| async move {
+            let level = self.call_member((id, member), RpcKind::Level, &LevelRequest, REQUEST_TIMEOUT).await;
+            level.ok().map(|level: LevelReply| (id, level))
         });
         let level_replies: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
         self.levels.send_modify(|levels| levels.extend(level_replies));

@@ -3,4 +3,5 @@
 pub mod feature_upgrade;
 pub mod level_pin;
 mod level_refusal;
+mod serving;
 pub mod versions;

@@ -7,10 +7,7 @@ use futures::future::join_all;
 
 use crate::{
     node_core::NodeCore,
-    rpc::{
-        message::{RpcKind, StatusReply, VersionRequest},
-        pool::CallError,
-    },
+    rpc::message::{RpcKind, StatusReply, VersionRequest},
 };
 
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
@@ -27,10 +24,6 @@ impl NodeCore {
     /// Queries the members in `replies` and returns the value to record, or `None` if the log is up to date. The value
     /// is the version that all members run, or `None` if their versions differ.
     pub(crate) async fn version_to_record(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<Option<Box<str>>> {
-        if !self.replica.summary().feature_level.rules().panic_isolation {
-            return None;
-        }
-
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let calls = others.map(|(&id, member)| async move {
@@ -40,8 +33,7 @@ impl NodeCore {
             let response = self.call_member((id, member), RpcKind::Version, &VersionRequest, REQUEST_TIMEOUT).await;
             match response.map(|version: Box<str>| version == self.options.raft.program.version) {
                 Ok(true) => VersionMatch::Same,
-                // An older version rejects the request.
-                Ok(false) | Err(CallError::Rejected { .. }) => VersionMatch::Different,
+                Ok(false) => VersionMatch::Different,
                 Err(_) => VersionMatch::Unknown,
             }
         });

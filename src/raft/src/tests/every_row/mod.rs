@@ -18,7 +18,6 @@ use raftq_types::{
         ScheduleChange, TokenChange, TokenEdit, WorkerCapabilities, WorkerChange, WorkerRegistration,
         panic_record::PANIC_TEST_QUEUE,
     },
-    feature_level::FeatureLevel,
     ids::{Index, LeaseId, Priority, WallMs},
     job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, OnConflict, Origin, Reason, StartTime},
     rate::Rate,
@@ -543,8 +542,6 @@ async fn snapshot_of_every_row_and_field_matches_live_state() {
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
     let mut cluster = TestCluster::bootstrapped(3, RaftOptions { timers, program, ..snapshots::small_logs() }).await;
     let leader = cluster.leader().await;
-    // Failure notices require level 3, and the level cannot rise while a member is down.
-    wait_until("all rows may be written", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
     wait_until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
 
     let follower_id = cluster.follower().await.id();

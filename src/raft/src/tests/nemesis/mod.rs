@@ -84,8 +84,7 @@ impl RunConfig {
     fn from_seed(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(!seed);
         let size = if rng.random_ratio(1, 4) { 1 } else { 3 };
-        let newest = FeatureLevel::NEWEST.0;
-        let level = FeatureLevel(if rng.random_ratio(1, 4) { rng.random_range(1..=newest) } else { newest });
+        let level = if rng.random_ratio(1, 4) { FeatureLevel::OLDEST_SERVED } else { FeatureLevel::NEWEST };
         Self { seed, size, level, ends_with_outage: rng.random_ratio(1, 3), retries_actions: false }
     }
 }

@@ -52,10 +52,7 @@ pub async fn revoke_new_token(shared: &SharedState) -> Option<u64> {
 
 /// Proposes a command once, and returns its index if it took effect.
 async fn applied_at(shared: &SharedState, step: &Command) -> Option<u64> {
-    // Versions before level 4 have no route for tokens, but a node that only simulates an old version would create
-    // them.
-    let makes_tokens = |node: &Node| node.has_taken_over() && node.feature_level() >= FeatureLevel(4);
-    let leader = shared.nodes().into_iter().find(makes_tokens)?;
+    let leader = shared.nodes().into_iter().find(Node::has_taken_over)?;
     let committed = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await.ok()?;
     // A conflict means that an earlier attempt created the token.
     let is_done = matches!(
