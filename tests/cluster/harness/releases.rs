@@ -5,9 +5,9 @@ use std::{env, path::PathBuf};
 use super::skip::{Tier, skip};
 
 /// The commit of the latest release. `scripts/lib/releases` lists all releases.
-pub const LATEST_RELEASE: &str = "d97d3ad";
+pub const LATEST_RELEASE: &str = "c0f1c4f";
 /// The newest feature level of the latest release.
-pub const LATEST_RELEASE_LEVEL: u32 = 14;
+pub const LATEST_RELEASE_LEVEL: u32 = 15;
 /// The commit of version 0.11.0, the last release without the protocols and fields that 0.12.0 added. Tests of the
 /// fallbacks for such nodes need this release, whichever release is the latest.
 pub const RELEASE_0_11: &str = "44643c4";

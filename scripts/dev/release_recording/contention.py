@@ -1,0 +1,112 @@
+"""Workers that compete for jobs. A log entry holds only the claim, so replaying it by other rules grants other leases."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+from .cluster import DAY_MS, Cluster, task
+
+QUEUES = ["red", "green"]
+CORES = {"small": 2, "medium": 4, "large": 8}
+RAM_MB_PER_CORE = 1000
+SHORT_BACKOFF = {"base_ms": 1, "cap_ms": 1}
+
+Json = dict[str, Any]
+
+
+class Contention:
+    """Submits more work than fits, under limits, priorities, resources and tenants."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.level = cluster.level()
+        self.random = random.Random(1)
+        self.submitted = 0
+        self.specs: dict[int, Json] = {}
+        #: The grants that each worker has not finished.
+        self.grants: dict[str, list[Json]] = {worker: [] for worker in CORES}
+
+        cluster.put("/v1/limits/db", max=3)
+        if self.level >= 11:
+            cluster.put("/v1/queues/red", fair=True)
+        for worker, cores in CORES.items():
+            licenses = {"named_resources": {"license": 2}} if self.level >= 11 else {}
+            resources = {"cores": cores, "ram_mb": cores * RAM_MB_PER_CORE}
+            cluster.put(
+                f"/v1/workers/{worker}", kind="task", host=worker, slots=8, resources=resources, ttl_ms=DAY_MS, **licenses
+            )
+
+    def run(self, rounds: int) -> None:
+        for _ in range(rounds):
+            specs = [self.spec() for _ in range(7)]
+            self.specs.update(zip(self.cluster.submit(*specs), specs, strict=True))
+            for worker in self.random.sample(list(CORES), len(CORES)):
+                self.finish_some(worker)
+                self.claim(worker)
+
+    def leases(self) -> dict[int, int]:
+        return {grant["job"]: grant["lease"] for grants in self.grants.values() for grant in grants}
+
+    def spec(self) -> Json:
+        pick = self.random.choice
+        self.submitted += 1
+        cores = pick([1, 1, 1, 2, 2, 4, 8])
+        spec = task(
+            queue=pick(QUEUES),
+            name=f"contended-{self.submitted}",
+            # Large jobs are urgent, so that the scheduler has to reserve capacity for them.
+            priority=pick([0, 0, 1, 2]) + cores // 4 * 3,
+            limits=pick([[], [], ["db"], ["api:2"]]),
+            needs={"cores": cores, "ram_mb": 500, "time_s": pick([60, 600])},
+            needs_override=2,
+            retries=1,
+            backoff=SHORT_BACKOFF,
+            on_failure="error",
+        )
+        if self.level >= 11:
+            spec |= {"tenant": pick(["north", "north", "south", "west"]), **pick([{}, {}, {"resources": {"license": 1}}])}
+        return spec
+
+    def claim(self, worker: str) -> None:
+        held = self.grants[worker]
+        cores = CORES[worker] - sum(grant["cores"] for grant in held)
+        claim = {"worker": {"id": worker, "host": worker, "pid": 1}, "queues": QUEUES, "max": 4, "start": True}
+        claim |= {"lease_ms": DAY_MS, "free": {"cores": cores, "ram_mb": cores * RAM_MB_PER_CORE}}
+        if self.level >= 11:
+            claim["named_resources"] = {"license": 2 - sum(grant["licenses"] for grant in held)}
+
+        for grant in self.cluster.call("POST", "/v1/claim", claim)["jobs"]:
+            job = grant["job"]["id"]
+            spec = self.specs.get(job, {})
+            amounts = {"cores": spec.get("needs", {}).get("cores", 0), "licenses": spec.get("resources", {}).get("license", 0)}
+            held.append({"job": job, "lease": grant["lease"], **amounts})
+
+    def finish_some(self, worker: str) -> None:
+        held = self.grants[worker]
+        for grant in [grant for grant in held if self.random.random() < 0.7]:
+            held.remove(grant)
+            lease = {grant["job"]: grant["lease"]}
+            if self.random.random() < 0.15:
+                # Exit code 128 is retried since level 7.
+                self.cluster.report(lease, "finish", outcome="failure", exit_code=self.random.choice([1, 128]))
+            else:
+                self.cluster.report(lease, "finish", outcome="success", result=grant["lease"])
+
+    def repair_input(self) -> None:
+        """Reruns a failed job. Since level 14, its dependent follows the rerun, and competes for the workers."""
+        dependent = task(queue="red", name="repair-reader", priority=9, depends=[[-1, ["success"]]])
+        source, _ = self.cluster.submit(task(queue="inputs", name="repair-source", retries=0, on_failure="bury"), dependent)
+        self.cluster.report(self.cluster.claim(source), "finish", outcome="failure", exit_code=1)
+        self.cluster.verb(source, "rerun")
+        self.cluster.report(self.cluster.claim_from("inputs"), "finish", outcome="success")
+
+    def change_input(self) -> None:
+        """Submits a finished job again with another input. Only level 14 creates a new job, which takes an ID."""
+        inputs = self.cluster.submit(*(task(queue="inputs", name=f"input-{number}") for number in range(2)))
+        self.cluster.report(self.cluster.claim(*inputs), "finish", outcome="success")
+        for source in inputs:
+            self.cluster.submit(
+                task(queue="inputs", name="invoice", unique="invoice", depends=[[source, ["success"]]]), once=True
+            )
+            self.cluster.report(self.cluster.claim_from("inputs"), "finish", outcome="success")
