@@ -90,8 +90,6 @@ def call(client: raftq.Client, request: Json) -> Json:
             return {"results": client.group(request["group"]).results()}
         case "schedule":
             client.request("PUT", f"/v1/schedules/{request['name']}", {"cron": request["cron"], "spec": request["job"]})
-        case "simulate":
-            return simulate(request["job"])
         case "work":
             work_requests.put(request)
         case "stop":
@@ -99,22 +97,6 @@ def call(client: raftq.Client, request: Json) -> Json:
             # Only the signal starts the grace period, after which the client interrupts the main thread.
             os.kill(os.getpid(), signal.SIGTERM)
     return {}
-
-
-def simulate(spec: Json) -> Json:
-    runs = 0
-
-    def count_run(task: raftq.Task) -> object:
-        nonlocal runs
-        runs += 1
-        return run_handler(task)
-
-    client = raftq.Client()
-    with client.testing(handlers=dict.fromkeys(KINDS, count_run)):
-        job = client.submit(**spec)
-        with suppress(raftq.JobFailed):
-            job.wait()
-        return {"status": job.status, "reason": job.fields["fail_reason"], "runs": runs}
 
 
 def respond(client: raftq.Client, request: Json) -> None:

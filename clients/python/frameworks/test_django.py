@@ -365,17 +365,17 @@ def test_test_switch_runs_both_apis_inside_a_test_case(tasks: Any) -> None:
             with raftq.django.testing() as jobs:
                 order = tasks.Order.objects.create(item="tea").pk
                 assert finished(tasks.read.enqueue(order)).return_value[0] == "tea"
-                assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
-                failed = finished(tasks.reserve.using(backend="retrying").enqueue(failures=2))
-                assert failed.errors[1].exception_class == tasks.OutOfStock
+                with pytest.raises(NotImplementedError, match="cannot retry job"):
+                    tasks.insist.enqueue(failures=2)
+                failed = finished(with_options(tasks.reserve, retries=0).enqueue(failures=2))
+                assert failed.errors[0].exception_class == tasks.OutOfStock
                 assert tasks.Event.objects.get(task_id=failed.id).status == "FAILED"
                 delay_on_commit(divide, 2)
                 assert jobs[-1].result == 0.5
 
             with raftq.django.testing(propagate=True):
-                assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
-                with pytest.raises(tasks.OutOfStock, match="attempt 3"):
-                    tasks.insist.enqueue(failures=3)
+                with pytest.raises(tasks.OutOfStock, match="attempt 1"):
+                    with_options(tasks.insist, retries=0).enqueue(failures=3)
                 with pytest.raises(ZeroDivisionError):
                     divide.delay(0)
 

@@ -13,9 +13,10 @@ from collections.abc import Callable, Iterator
 
 import pytest
 from fake_node import Mock
-from local_cluster import Cluster
+from local_cluster import Cluster, binary
 
 import raftq
+from raftq.testing import Node
 
 PACKAGE = pathlib.Path(__file__).parents[1]
 
@@ -45,6 +46,13 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 def client(cluster: Cluster) -> Iterator[raftq.Client]:
     with raftq.Client(cluster.servers) as client:
         yield client
+
+
+@pytest.fixture
+def node() -> Iterator[Node]:
+    """A node of the test's own, for `node.worker(client)`."""
+    with Node(binary()) as node:
+        yield node
 
 
 @pytest.fixture

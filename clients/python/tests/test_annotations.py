@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from raftq.testing import Node
+
 # Python 3.14 postpones the evaluation by default, but with a different mechanism.
 HEADER = "" if sys.version_info >= (3, 14) else "from __future__ import annotations"
 MODULE = """
@@ -74,8 +76,9 @@ def test_delay_with_typed_arguments_ignores_unused_fields_and_parameters(tasks: 
     assert tasks.describe.delay([tasks.Line(Decimal(2))], {"tip": Decimal(1)}).get() == Decimal(3)
 
 
-def test_step_with_undefined_parameter_type_converts_its_result(tasks: Any) -> None:
-    assert tasks.workflow.delay().get() == Decimal(1)
+def test_step_with_undefined_parameter_type_converts_its_result(tasks: Any, node: Node) -> None:
+    with node.worker(tasks.client):
+        assert tasks.workflow.delay().get(60) == Decimal(1)
 
 
 def test_delay_with_value_that_needs_an_undefined_name_says_which(tasks: Any) -> None:

@@ -51,7 +51,7 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
     assert [change.action for change in client.deploy("shop", prune=True, force=True)] == ["remove", "remove"]
 
     client.task("deployed", queue="deployed", cron="@yearly")(lambda: None)
-    sync_schedules(client, client.functions.schedules, lambda _: True)
+    sync_schedules(client, client.functions.schedules)
     assert schedules() == []
     assert "a deploy has removed its schedule" in caplog.text
 

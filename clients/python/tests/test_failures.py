@@ -90,7 +90,7 @@ def settle(pending: raftq.Pending[Any]) -> raftq.Job:
     return pending.job.refresh()
 
 
-def expired_call_of_older_client(function: Any) -> Any:
+def call_with_expired_deadline_in_arguments(function: Any) -> Any:
     spec = function.spec("expire")
     spec["args"]["expires_at"] = 1
     return raftq.Pending(function.client.submit(**spec))
@@ -111,7 +111,7 @@ def test_each_failed_attempt_reaches_log_and_hook_once(app: App, tmp_path: pathl
         (misbehave.delay("exit"), [("SystemExit", True, "Fail", "ann")]),
         (misbehave.delay("snooze"), []),
         (misbehave.delay("suspend"), []),
-        (expired_call_of_older_client(misbehave), [("expired", True, "Fail", None)]),
+        (call_with_expired_deadline_in_arguments(misbehave), [("expired", True, "Fail", None)]),
         (raftq.Pending(tasks.client.submit(**undecodable)), [("invalid_args", True, "Fail", None)]),
         (tasks.hang.using(timeout_s=0.2).delay(), [("time", True, "TimeoutError", None)]),
     ]

@@ -131,13 +131,6 @@ def test_run_that_suspends_emits_nothing_while_it_unwinds(flows: Flows) -> None:
     assert values_of(job) == [1, "closed"]
 
 
-def test_continuation_without_feature_level_names_the_version() -> None:
-    client = raftq.Client("127.0.0.1:1")
-    handlers = {"count": lambda task: task.continue_as({"kind": "count"})}
-    with client.testing(handlers=handlers), pytest.raises(raftq.JobFailed, match="level 14"):
-        client.submit(kind="count").wait()
-
-
 def test_signal_to_failed_job_reports_its_state(flows: Flows, caplog: pytest.LogCaptureFixture) -> None:
     failure(flows.start(lambda: flows.failing("chat"), unique=flows.queue))
     assert flows.client.send_signal(flows.queue, "message").fields["state"] == "failed"

@@ -161,7 +161,7 @@ with numbers.client.testing() as jobs:
 
 
 def test_failure_hook_of_the_manual_receives_final_failure(manual: pathlib.Path, environment: dict[str, str]) -> None:
-    program = "from alerts import client\nwith client.testing(): client.task('divide', retries=1)(lambda: 1 / 0).delay()"
+    program = "from alerts import client\nwith client.testing(): client.task('divide')(lambda: 1 / 0).delay()"
     assert run(sys.executable, "-c", program, cwd=manual, env=environment) == "job 1 gave up: ZeroDivisionError\n"
 
 

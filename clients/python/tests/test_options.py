@@ -1,4 +1,4 @@
-"""Function options, chains and the in-memory cluster."""
+"""Function options and chains."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from conftest import until
 
 import raftq
+from raftq.testing import Node
 
 
 @pytest.fixture
@@ -49,18 +51,21 @@ def test_chain_with_conflicting_step_raises(client: raftq.Client, first: dict[st
         ({}, {"timeout_s": 5, "retry_on": OSError, "priority": "high"}),
     ],
 )
-def test_chain_with_compatible_step_runs(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> None:
-    with client.testing() as jobs:
-        assert chain(client, first, second).get() == 1
+def test_chain_with_compatible_step_is_submitted(client: raftq.Client, first: dict[str, Any], second: dict[str, Any]) -> None:
+    with client.testing(run=False) as jobs:
+        chain(client, first, second)
     assert jobs[0].fields["ops"][1].get("priority") == second.get("priority")
 
 
-def test_chain_with_expired_step_fails(client: raftq.Client) -> None:
-    with client.testing(), pytest.raises(raftq.JobFailed, match="expired"):
-        chain(client, {}, {"expire_ms": -1000}).get()
+def test_chain_with_expired_step_fails(client: raftq.Client, node: Node) -> None:
+    with node.connect(client):
+        pending = chain(client, {}, {"expire_ms": 1000})
+        node.advance(60)
+    with node.worker(client), pytest.raises(raftq.JobFailed, match="expired"):
+        pending.get(60)
 
 
-def test_misspelled_option_warns_and_is_rejected_at_submission(client: raftq.Client) -> None:
+def test_misspelled_option_warns_and_is_rejected_at_submission(client: raftq.Client, node: Node) -> None:
     typo: Any = {"retrys": 3}
     with pytest.warns(UserWarning, match="did you mean retries") as warnings:
         function = client.task(**typo)(print)
@@ -69,30 +74,33 @@ def test_misspelled_option_warns_and_is_rejected_at_submission(client: raftq.Cli
     with pytest.warns(UserWarning, match="did you mean retries"):
         client.task(print).using(**typo)
 
-    with client.testing() as jobs:
-        with pytest.raises(raftq.Invalid, match="did you mean retries"):
+    with node.connect(client):
+        with pytest.raises(raftq.Invalid, match="retrys"):
             function.delay()
-        with pytest.raises(raftq.Invalid, match="did you mean retries"):
+        with pytest.raises(raftq.Invalid, match="retrys"):
             client.submit(body="x", **typo)
         assert [type(result) for result in client.submit_each([{"body": "x"}, typo])] == [raftq.Job, raftq.Invalid]
-    assert len(jobs) == 1
+        assert client.count() == 1
 
 
-def test_unique_call_after_failure_retries_the_same_job(client: raftq.Client) -> None:
+def test_unique_call_after_failure_retries_the_same_job(client: raftq.Client, node: Node) -> None:
     @client.task(unique_call=True)
     def flaky() -> int:
         return 1 // (raftq.current_task().attempt - 1)
 
-    with client.testing() as jobs:
-        assert flaky.delay().status == "buried"
-        assert flaky.delay().get() == 1
-        assert len(jobs) == 1
+    with node.worker(client):
+        until(flaky.delay().job, state="failed")
+        assert flaky.delay().get(60) == 1
+        assert client.count() == 1
         assert flaky.delay().id == 2
 
 
-def test_ready_after_removal_is_true(client: raftq.Client) -> None:
-    with client.testing():
-        assert client.task("forget", remove=True)(lambda: 1).delay().ready()
+def test_ready_after_removal_is_true(client: raftq.Client, node: Node) -> None:
+    forget = client.task("forget", remove=True)(lambda: 1)
+    with node.worker(client):
+        pending = forget.delay()
+        node.wait_until_idle()
+        assert pending.ready()
 
 
 def test_delay_of_async_function_inside_running_loop_runs(client: raftq.Client) -> None:
@@ -132,7 +140,7 @@ def test_snooze_requeues_without_a_failure() -> None:
         {"job": {"id": 1}, "op": {"kind": "body", "attempts": 1}, "lease": 2, "lease_ms": 1000}, float("inf"), holder
     ):
         raise raftq.Snooze(datetime.timedelta(minutes=1))
-    assert holder.end.call_args.args[1] == b'{"job":1,"lease":2,"do":"release","delay_ms":60000}'
+    assert holder.end.call_args.args[1] == b'{"job":1,"lease":2,"do":"release","delay_ms":60000,"cause":"snoozed"}'
 
 
 def test_testing_with_handler_runs_custom_kind(client: raftq.Client) -> None:

@@ -7,7 +7,7 @@ import itertools
 from typing import Any
 
 import pytest
-from fake_node import Mock, Request, refusal
+from fake_node import Mock, refusal
 from local_cluster import Cluster
 from test_runtime import MODES, App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
@@ -83,23 +83,6 @@ def test_results_are_read_from_any_handle(client: raftq.Client, queue: str, monk
     submitted.jobs[0].archive()
     assert client.group(queue).results() == [1, 4, 9]
     assert client.group(queue).jobs == submitted.jobs
-
-
-def test_results_from_older_node_omit_earlier_batches(mock: Mock) -> None:
-    done = {"status": "success"}
-    rows = [{**done, "id": number, "ops": [{**done, "result": number}]} for number in (9, 8, 1)]
-    group = {"total": 2}
-
-    def respond(request: Request) -> tuple[int, Any]:
-        if request.path.endswith("/results"):
-            return refusal("not_found", 404)
-        return 200, group if "/groups/" in request.path else {"jobs": rows, "next": None}
-
-    mock.otherwise = respond
-    assert raftq.Client(mock.address).group("nightly").results(0) == [8, 9]
-    group["total"] = 4
-    with pytest.raises(raftq.NotFound, match="1 of its 4 jobs were deleted"):
-        raftq.Client(mock.address).group("nightly").results(0)
 
 
 def test_results_of_group_are_read_in_pages(mock: Mock) -> None:

@@ -5,14 +5,15 @@ from __future__ import annotations
 import datetime
 import pathlib
 import time
-from typing import Any
+from typing import Any, cast
 
 import pytest
 from conftest import Run
-from fake_node import Mock, Request, refusal
+from fake_node import Mock, refusal
 
 import raftq
 from raftq.functions.schedules import sync_schedules
+from raftq.testing import Node
 
 MODULE = """
 import pathlib, raftq
@@ -24,61 +25,16 @@ def tick():
 """
 
 
-class Schedules:
-    """A mock node that stores a schedule."""
-
-    def __init__(self, mock: Mock, level: int = 10) -> None:
-        self._level = level
-        self.defined: list[Any] = []
-        self._mock = mock
-        mock.otherwise = self.answer
-
-    def answer(self, request: Request) -> tuple[int, Any]:
-        if request.path == "/v1/cluster":
-            return 200, {"feature_level": self._level}
-        if request.method == "PUT":
-            self.defined.append(request.body)
-            return 200, {}
-        if not self.defined:
-            return refusal("not_found", 404)
-        spec = self.defined[-1]["spec"]
-        return 200, {"spec": {"ops": [{"kind": spec["kind"], "args": spec["args"]}]}}
-
-    def start_worker(self, **options: Any) -> None:
-        """Synchronizes the schedule of one function, as a starting worker does."""
-        client = raftq.Client(self._mock.address)
-        client.task("report", **options)(lambda: None)
+def test_starting_worker_updates_schedule(node: Node) -> None:
+    for timing in ({"cron": "30 2 * * *"}, {"every_ms": datetime.timedelta(minutes=5)}):
+        client = node.client()
+        client.task("report", queue="mail", **cast("Any", timing))(lambda: None)
         sync_schedules(client, client.functions.schedules)
 
-
-def test_schedule_is_defined_once_and_again_if_it_has_changed(mock: Mock) -> None:
-    schedules = Schedules(mock)
-    daily = {"cron": "30 2 * * *", "time_zone": "Europe/Berlin", "overlap": "skip"}
-
-    for _ in range(2):
-        schedules.start_worker(queue="mail", **daily)
-    (first,) = schedules.defined
-    spec = first["spec"]
-    assert first == {**daily, "spec": spec}
-    assert spec["kind"] == "python"
-    assert spec["queue"] == "mail"
-    assert spec["args"]["function"] == "report"
-
-    schedules.start_worker(queue="mail", every_ms=datetime.timedelta(minutes=5))
-    assert [schedule.get("every_ms") for schedule in schedules.defined] == [None, 300_000]
-
-
-def test_schedule_at_level_11_is_defined_without_hash(mock: Mock) -> None:
-    schedules = Schedules(mock, level=11)
-    schedules.start_worker(cron="@daily")
-    assert [schedule["spec"]["args"] for schedule in schedules.defined] == [{"function": "report", "args": [], "kwargs": {}}]
-
-
-def test_rejected_schedule_is_not_retried(mock: Mock) -> None:
-    schedules = Schedules(mock)
-    mock.answers = [(200, {"feature_level": 11}), refusal("forbidden", 403)]
-    schedules.start_worker(cron="@daily")
-    assert not schedules.defined
+    (schedule,) = client.schedules()
+    assert schedule["every_ms"] == 300_000
+    assert schedule["spec"]["queue"] == "mail"
+    assert schedule["spec"]["ops"][0]["kind"] == "python:report"
 
 
 def test_forbidden_schedules_share_one_warning(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:
@@ -87,7 +43,7 @@ def test_forbidden_schedules_share_one_warning(mock: Mock, caplog: pytest.LogCap
     for name in ("report", "cleanup"):
         client.task(name, cron="@daily")(lambda: None)
 
-    sync_schedules(client, client.functions.schedules, lambda _: True)
+    sync_schedules(client, client.functions.schedules)
 
     (record,) = caplog.records
     assert record.levelname == "WARNING"

@@ -25,8 +25,6 @@ from raftq.worker.workflow import suspender
 from raftq.worker.workflow.call import Call
 from raftq.worker.workflow.history import History, HistoryCache
 
-pytestmark = pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
-
 DAY_S = 86_400
 
 SAGAS = """
@@ -261,9 +259,8 @@ async def on_plain_future() -> None:
     await future
 
 
-@pytest.mark.parametrize("mode", ["cluster", "fake"])
 @pytest.mark.parametrize("load", [lambda: asyncio.sleep(0.2), in_thread, on_plain_future], ids=["timer", "thread", "future"])
-def test_io_outside_steps_postpones_suspension(flows: Flows, load: Callable[[], Any], mode: str) -> None:
+def test_io_outside_steps_postpones_suspension(flows: Flows, load: Callable[[], Any]) -> None:
     async def ask() -> Any:
         steps = current_task().aio
         answer = asyncio.create_task(steps.wait_for("answer"))
@@ -271,11 +268,10 @@ def test_io_outside_steps_postpones_suspension(flows: Flows, load: Callable[[], 
         await steps.step("mail", flows.effect, "mail")
         return await answer
 
-    with flows.client.testing() if mode == "fake" else contextlib.nullcontext():
-        job = (flows.define(ask).delay() if mode == "fake" else flows.start(ask)).job
-        eventually(lambda: job.refresh().status == "blocked")
-        assert flows.effects == ["mail"]
-        assert job.send_signal("answer", 42).wait(60).result == 42
+    job = flows.start(ask).job
+    eventually(lambda: job.refresh().status == "blocked")
+    assert flows.effects == ["mail"]
+    assert job.send_signal("answer", 42).wait(60).result == 42
 
 
 def test_tasks_that_wait_for_each_other_or_belong_to_a_step_are_not_pending_work(flows: Flows) -> None:
@@ -469,20 +465,6 @@ def test_timeout_and_then_signal_can_be_tested_with_the_clock() -> None:
         node.advance(DAY_S)
         suspended_at(pending.job, "second")
         assert client.send_signal("ann", "reply", "yes").wait(60).result == ["late", "yes"]
-
-
-NEW_FEATURES: dict[str, Callable[[raftq.Task], object]] = {
-    "race": lambda task: task.race({"a": task.branch.sleep("a", 0)}),
-    "limits": lambda task: task.using(retries=0).step("a", int),
-    "emit": lambda task: task.emit(1),
-}
-
-
-@pytest.mark.parametrize("feature", NEW_FEATURES)
-def test_new_feature_in_fake_names_the_version(feature: str) -> None:
-    client = raftq.Client("127.0.0.1:1")
-    with client.testing(handlers={"order": NEW_FEATURES[feature]}), pytest.raises(raftq.JobFailed, match="level 13"):
-        client.submit(kind="order", retries=3).wait()
 
 
 def page(version: str, *steps: dict[str, Any]) -> list[dict[str, Any]]:

@@ -83,7 +83,6 @@ def reported(cause: StopCause | None, handle: Callable[[raftq.Task], object]) ->
         "op": {"kind": "body", "attempts": 1},
         "lease": 1,
         "lease_ms": 1000,
-        "capabilities": ["release_causes"],
     }
     with raftq.Task(grant, math.inf, holder) as task:
         if cause == "lost":

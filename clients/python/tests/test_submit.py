@@ -17,10 +17,6 @@ def test_submit_with_same_idempotency_key_creates_one_job(client: raftq.Client, 
     first, second = (client.submit(queue=queue, body="x", idempotency_key=queue) for _ in range(2))
     assert first == second
 
-    with client.testing() as jobs:
-        assert client.submit(body="x", idempotency_key="k") == client.submit(body="x", idempotency_key="k")
-    assert len(jobs) == 1
-
     for key in ("", "k\r\nhost: b", "k" * 201):
         with pytest.raises(ValueError, match=r"key|header"):
             client.submit(body="x", idempotency_key=key)
@@ -40,17 +36,12 @@ def test_submit_hook_sees_callers_context_and_leaves_spec_unchanged(client: raft
 
 
 def test_set_schedule_is_listed_until_removed(client: raftq.Client, queue: str) -> None:
-    def check() -> None:
-        created = client.set_schedule(queue, {"queue": queue, "body": b"x"}, every_ms=datetime.timedelta(days=1))
-        assert created["every_ms"] == 86_400_000
-        assert queue in [schedule["name"] for schedule in client.schedules()]
+    created = client.set_schedule(queue, {"queue": queue, "body": b"x"}, every_ms=datetime.timedelta(days=1))
+    assert created["every_ms"] == 86_400_000
+    assert queue in [schedule["name"] for schedule in client.schedules()]
+    client.remove_schedule(queue)
+    with pytest.raises(raftq.NotFound):
         client.remove_schedule(queue)
-        with pytest.raises(raftq.NotFound):
-            client.remove_schedule(queue)
-
-    check()
-    with client.testing():
-        check()
 
 
 def test_submit_rejected_by_cluster_limit_is_not_retried(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,6 +17,7 @@ import pydantic
 import pytest
 
 import raftq
+from raftq.testing import Node
 
 if TYPE_CHECKING:
     from fractions import Fraction
@@ -229,7 +230,7 @@ def test_set_has_stable_encoding(client: raftq.Client) -> None:
     assert team["shifts"] == [[0, 16, 8]]
 
 
-def test_chain_and_group_rebuild_results(client: raftq.Client) -> None:
+def test_chain_and_group_rebuild_results(client: raftq.Client, node: Node) -> None:
     @client.task
     def load(number: int) -> Invoice:
         return Invoice(Number=number, due=date(2026, 1, number), note="")
@@ -238,9 +239,10 @@ def test_chain_and_group_rebuild_results(client: raftq.Client) -> None:
     def due(invoice: Invoice) -> date:
         return invoice.due
 
-    assert client.chain(load.spec(2), due).get() == date(2026, 1, 2)
-    load.map([1, 2], group="invoices")
-    assert [invoice.number for invoice in client.group("invoices").results()] == [1, 2]
+    with node.worker(client):
+        assert client.chain(load.spec(2), due).get(60) == date(2026, 1, 2)
+        load.map([1, 2], group="invoices")
+        assert [invoice.number for invoice in client.group("invoices").results(60)] == [1, 2]
 
 
 def test_plain_kind_exchanges_bare_payloads(client: raftq.Client) -> None:

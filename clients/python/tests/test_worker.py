@@ -140,7 +140,6 @@ def test_invalid_update_is_dropped_alone(
     at_limit = "ä" * (size // 2 - 1) if how == "large" else json.loads("[" * 100 + "]" * 100)
     over_limit = at_limit + "x" if how == "large" else [at_limit]
 
-    eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 2)  # A new cluster starts with lower limits.
     job = client.submit(queue=queue, body="x")
     with client.worker(queue) as worker:
         task = next(worker)

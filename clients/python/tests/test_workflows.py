@@ -1,4 +1,4 @@
-"""Durable steps. Most tests run in test mode and on a cluster, because both must follow the same rules."""
+"""Durable steps."""
 
 from __future__ import annotations
 
@@ -20,8 +20,6 @@ from test_runtime import app as app  # noqa: PLC0414  Makes the fixture availabl
 
 import raftq
 from raftq import current_task
-
-pytestmark = pytest.mark.filterwarnings("ignore::raftq.testing.IgnoredOptionWarning")
 
 ORDERS = """
 def effect(name):
@@ -60,13 +58,13 @@ class Receipt:
 
 
 class Flows:
-    """Registers functions, and runs them in test mode or in one thread of a worker."""
+    """Registers functions, and runs them in one thread of a worker."""
 
     def __init__(self, client: raftq.Client, queue: str, stack: contextlib.ExitStack) -> None:
         self.client = client
         self.queue = queue
         self._stack = stack
-        self._has_worker = client.fake_cluster is not None
+        self._has_worker = False
         self.effects: list[Any] = []
         self.worker_options: dict[str, Any] = {}
 
@@ -101,14 +99,9 @@ class Flows:
         return name
 
 
-@pytest.fixture(params=["fake", "cluster"])
-def flows(request: pytest.FixtureRequest, queue: str) -> Iterator[Flows]:
+@pytest.fixture
+def flows(client: raftq.Client, queue: str) -> Iterator[Flows]:
     with contextlib.ExitStack() as stack:
-        if request.param == "fake":
-            client = raftq.Client("127.0.0.1:1")
-            stack.enter_context(client.testing())
-        else:
-            client = request.getfixturevalue("client")
         yield Flows(client, queue, stack)
 
 
@@ -361,37 +354,6 @@ def test_inputs_report_results_and_failures(flows: Flows) -> None:
 
     parts = flows.define(part, on_failure="error").map([0, 1])
     assert flows.start(report, depends=[parts.dependency("error")]).get(60) == ["part-0", "error"]
-
-
-def test_test_mode_skips_deadlines_only_during_wait() -> None:
-    def handle(task: raftq.Task) -> Any:
-        task.sleep("day", 86400)
-        return task.wait_for("approval")
-
-    client = raftq.Client("127.0.0.1:1")
-    with client.testing(handlers={"order": handle, "outer": lambda task: task.call("inner", {"kind": "order"})}) as jobs:
-        job = client.submit(kind="outer")
-        assert job.refresh().status == "blocked"
-        with pytest.raises(RuntimeError, match="nothing runs it"):
-            job.wait()
-        jobs[1].send_signal("approval", 7)
-        assert job.refresh().result == 7
-
-
-def test_expiry_does_not_apply_after_first_step(monkeypatch: pytest.MonkeyPatch) -> None:
-    client = raftq.Client("127.0.0.1:1")
-    function = client.task("expiring", expire_ms=3_600_000)(lambda: current_task().wait_for("go"))
-    with client.testing():
-        pending = function.delay()
-        monkeypatch.setattr("time.time", lambda: 1e12)
-        assert pending.job.send_signal("go", 1).wait().result == 1
-
-
-def test_step_without_capability_fails_clearly(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raftq.testing.CAPABILITIES", ())
-    client = raftq.Client("127.0.0.1:1")
-    with client.testing(handlers={"order": lambda task: task.step("a", int)}), pytest.raises(raftq.JobFailed, match="level 12"):
-        client.submit(kind="order").wait()
 
 
 def test_loop_over_worker_replays_several_pages(client: raftq.Client, queue: str) -> None:

@@ -14,10 +14,6 @@ import importlib
 from types import ModuleType
 from typing import TYPE_CHECKING
 
-from . import _compat
-
-_compat.install()
-
 from ._results import JobResult
 from ._stream import StreamEvent
 from .client import Client, Job

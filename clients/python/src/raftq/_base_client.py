@@ -1,4 +1,4 @@
-"""Delivers the requests of the blocking client: to a cluster, or to the in-memory fake of a test."""
+"""Delivers the requests of the blocking client: to a cluster, or to the inline mode of a test."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Protocol, TypeVar
 
-from ._legacy_calls import call_with_fallback, may_need_fallback
 from ._transport.nodes import NodeSelector
 from ._transport.session import Session
 from ._wire.request import Request
@@ -36,12 +35,12 @@ class BaseClient:
         self._idle: deque[Session] = deque()
         self._process = os.getpid()
         #: Replaces the cluster inside a `testing` block.
-        self.fake_cluster: Responder | None = None
+        self.inline_mode: Responder | None = None
 
     def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends a prebuilt request."""
-        if self.fake_cluster is not None:
-            return self.fake_cluster.respond(call)
+        if self.inline_mode is not None:
+            return self.inline_mode.respond(call)
 
         flush_deferred_jobs.get()()
         self._reset_after_fork()
@@ -51,11 +50,8 @@ class BaseClient:
         except IndexError:
             session = self.session()
 
-        seconds = self.timeout if timeout is None else timeout
         try:
-            if may_need_fallback(call):
-                return call_with_fallback(call, lambda request: session.call(request, seconds))
-            return session.call(call, seconds)
+            return session.call(call, self.timeout if timeout is None else timeout)
         finally:
             idle.append(session)
 
@@ -66,7 +62,7 @@ class BaseClient:
     @property
     def _is_remote(self) -> bool:
         """Whether calls cross a network. Only then can other threads merge requests or poll on the caller's behalf."""
-        return self.fake_cluster is None
+        return self.inline_mode is None
 
     def _reset_after_fork(self) -> None:
         if self._process != os.getpid():
@@ -82,13 +78,13 @@ class BaseClient:
             self._idle.pop().close()
 
     @contextmanager
-    def _using_fake(self, fake: Responder | None) -> Iterator[None]:
-        before = self.fake_cluster
-        self.fake_cluster = fake
+    def _using_inline_mode(self, mode: Responder | None) -> Iterator[None]:
+        before = self.inline_mode
+        self.inline_mode = mode
         try:
             yield
         finally:
-            self.fake_cluster = before
+            self.inline_mode = before
 
     @contextmanager
     def _using_nodes(self, nodes: NodeSelector) -> Iterator[None]:
@@ -98,7 +94,7 @@ class BaseClient:
         self._idle = deque()
 
         try:
-            with self._using_fake(None):
+            with self._using_inline_mode(None):
                 yield
         finally:
             self._close_idle()

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import functools
-import itertools
 import logging
 import time
 import uuid
@@ -38,8 +37,6 @@ class Grants(list[Fields]):
 
     #: How long the claim waited before the leases began.
     waited_s = 0.0
-    #: The features of docs/reference/worker-protocol.md that the cluster supports.
-    capabilities: tuple[str, ...] = ()
 
 
 class BulkResult(NamedTuple):
@@ -87,8 +84,7 @@ def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Requ
             _warn_if_retried(response["results"][position])
         return _results(response)
 
-    # Omit `once` unless it is set, because older nodes reject the field.
-    body = b'{"jobs":[%b],"atomic":%b%b}' % (b",".join(jobs), to_json(atomic), b',"once":true' if once else b"")
+    body = b'{"jobs":[%b],"atomic":%b,"once":%b}' % (b",".join(jobs), to_json(atomic), to_json(once))
     return Request("POST", "/v1/jobs", body, read, headers=parent_header())
 
 
@@ -245,10 +241,6 @@ def inputs(job_id: int, lease: int, after: str | None) -> Request[Fields]:
     return get(f"/v1/jobs/{job_id}/inputs", identity, {"lease": lease, "after": after})
 
 
-def kick_if_buried(job_id: int) -> Request[list[ApiError]]:
-    return write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": [job_id], "status": "buried"}}, _errors)
-
-
 def rerun(job_id: int) -> Request[int]:
     return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda response: int(response["id"]))
 
@@ -328,7 +320,7 @@ def _reasons(response: Fields) -> list[str]:
 
 
 def explain(job_id: int) -> Request[list[str]]:
-    return get(f"/v1/jobs/{job_id}/why", lambda response: response.get("explanation") or _reasons(response))
+    return get(f"/v1/jobs/{job_id}/why", lambda response: response["explanation"])
 
 
 def root_causes(job_id: int) -> Request[list[Fields]]:
@@ -439,8 +431,6 @@ def withdraw_offers(worker: str) -> Request[Any]:
 def _granted(response: Any) -> Grants:
     grants = Grants(response["jobs"])
     grants.waited_s = (response.get("waited_ms") or 0) / 1000
-    capabilities = response.get("capabilities") or {}
-    grants.capabilities = tuple(itertools.compress(capabilities, capabilities.values()))
     return grants
 
 
@@ -449,12 +439,12 @@ def claim(request: Mapping[str, Any]) -> Request[Grants]:
     return write("POST", "/v1/claim", request, _granted, request.get("wait_ms", 0) / 1000)
 
 
-def leases(items: list[bytes], claim: bytes | None = None, *, has_fallback: bool = False) -> Request[tuple[list[Fields], Grants]]:
+def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], Grants]]:
     """Sends JSON-encoded lease calls and an optional claim. The result contains the call results and the claimed jobs."""
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
     # Any child jobs must be accepted even while submissions are closed, because their parent's work is already done.
     headers = "raftq-keep-jobs: true\r\n"
-    return Request("POST", "/v1/leases", body, _lease_results, headers=headers, has_fallback=has_fallback)
+    return Request("POST", "/v1/leases", body, _lease_results, headers=headers)
 
 
 def _lease_results(response: Fields) -> tuple[list[Fields], Grants]:

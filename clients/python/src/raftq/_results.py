@@ -29,7 +29,7 @@ class JobResult:
         #: The reason and error of the last attempt, if the job has failed.
         self.reason: str | None = record.get("fail_reason")
         self.error: str = record.get("error") or ""
-        #: The error in one line. `None` if the cluster is too old to report it.
+        #: The error in one line. `None` if the job has no stored summary.
         self.summary: str | None = record.get("summary")
 
     @property

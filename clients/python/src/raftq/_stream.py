@@ -7,7 +7,7 @@ from typing import Any, NamedTuple
 
 from ._transport.clock import now
 from ._wire.request import Request, get, identity
-from .errors import OUTAGE_ERRORS, Error, NotFound, Unreachable
+from .errors import OUTAGE_ERRORS, Error, Unreachable
 
 # The duration of one long poll, which also bounds the time to detect a frozen node.
 WAIT_S = 10
@@ -71,11 +71,6 @@ class StreamReader:
 
     def delay_after(self, error: Error, *, has_reached_node: bool) -> float:
         """Returns the pause before the next read during an outage. Raises any other error."""
-        # A missing job is reported with details, and a missing route without.
-        is_route_missing = isinstance(error, NotFound) and not error.details
-        if is_route_missing:
-            raise NotFound("cannot read the stream: the cluster lacks that route; upgrade all nodes to raftq 0.13.0") from None
-
         waits_for_recovery = self._follow and isinstance(error, OUTAGE_ERRORS)
         # If no node has ever responded, the address may be wrong, and waiting would hide that.
         was_never_reachable = isinstance(error, Unreachable) and not has_reached_node

@@ -33,7 +33,7 @@ ROTATION_S = 0.5
 # The time limit of one request, and the delay before the next request during an outage.
 REQUEST_S = 60.0
 PAUSE_S = 0.25
-#: A job includes these fields only if they are not zero. The newest field is last.
+#: A job includes these fields only if they are not zero.
 COUNTERS = ("releases", "buries", "kicks", "step_count")
 #: A list cannot request these fields by name.
 LINKS = ("continued_as", "latest_continuation", "successor", "failure_owner")
@@ -94,7 +94,6 @@ class SharedWaiter:
         self._new_session = new_session
         #: The names of a job's fields, which a list must request by name. They depend on the node's version.
         self._field_names: list[str] | None = None
-        self._counters: tuple[str, ...] = COUNTERS
         self._reset()
 
     def _reset(self) -> None:
@@ -227,15 +226,13 @@ class SharedWaiter:
             return self._poll_one(poller, waits[0], poller.seconds if len(waits) == 1 else 0)
 
         ids = list(dict.fromkeys(wait.job_id for wait in waits))
-        counters = self._counters
         try:
-            rows = poller.session.call(endpoints.settled(ids, [*names, *counters], poller.seconds), REQUEST_S)
+            rows = poller.session.call(endpoints.settled(ids, [*names, *COUNTERS], poller.seconds), REQUEST_S)
         except Invalid as error:
             if error.details.get("field") != "fields":
                 raise
-            # The node is older than the newest counter, or than the node that listed the names.
+            # During a rolling upgrade, this node may lack a field of the node that listed the names.
             self._field_names = None
-            self._counters = counters[:-1]
             return None
 
         poller.has_response = True

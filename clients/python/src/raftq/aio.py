@@ -21,7 +21,6 @@ from ._batching.queue import is_mergeable
 from ._batching.senders import Batchers
 from ._batching.tasks import TaskBatcher
 from ._endpoints import BulkResult
-from ._legacy_calls import acall_with_fallback, may_need_fallback
 from ._output import POLL_INTERVAL_S, Chunk, OutputFollower, OutputReader, is_complete
 from ._pickling import PicklableClient
 from ._slot_loan import current_loan
@@ -178,11 +177,8 @@ class Client(PicklableClient):
         """Sends a prebuilt request."""
         idle = self._loop_state().idle
         session = idle.pop() if idle else _Session(self._nodes, self._user)
-        seconds = self.timeout if timeout is None else timeout
         try:
-            if may_need_fallback(call):
-                return await acall_with_fallback(call, lambda request: session.call(request, seconds))
-            return await session.call(call, seconds)
+            return await session.call(call, self.timeout if timeout is None else timeout)
         finally:
             idle.append(session)
 
@@ -335,7 +331,7 @@ class Client(PicklableClient):
         return await Group(self, name).refresh()
 
     async def start_batch(self, group: str) -> None:
-        """Starts a new, empty batch in a group. The previous batch keeps its jobs and callbacks. Requires raftq 0.13.0."""
+        """Starts a new, empty batch in a group. The previous batch keeps its jobs and callbacks."""
         await self.call(endpoints.start_batch(group))
 
     async def groups(self, prefix: str | None = None, *, active: bool = False) -> AsyncIterator[Group]:
@@ -551,7 +547,7 @@ class Job(JobFields):
         """Returns the command's output so far, in the fields `stdout` and `stderr`."""
         fields = await self._client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
-            # Older nodes store only the head and tail of the output.
+            # The job's head and tail of the output can outlast the full output.
             with suppress(NotFound):
                 if not is_complete(fields, name):
                     data = await self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])

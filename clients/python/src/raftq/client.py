@@ -24,10 +24,8 @@ from ._transport.clock import now
 from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
-from ._transport.session import Session as Session  # noqa: PLC0414
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
-from ._wire.request import Request as Request  # noqa: PLC0414  Released versions export this name and the next.
 from .errors import ApiError, Error, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
@@ -37,7 +35,6 @@ from .functions.deploy import Change, DeployOptions, deploy
 from .group import Group, JobArray, array_specs
 from .job import JobFields, JobWaiter
 from .spec import FunctionOptions, LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
-from .testing import FakeCluster, Handler
 from .worker import Worker, WorkerOptions
 from .worker.gpus import Gpus
 from .worker.lifespan import L
@@ -46,6 +43,8 @@ from .worker.resources import Resources
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Self, Unpack
+
+    from .testing.inline import Handler, InlineMode
 
     P = ParamSpec("P")
 
@@ -64,7 +63,7 @@ class Client(BaseClient, PicklableClient):
     `defaults` contains options for all functions, and `queue_settings` is what `deploy` declares for each queue.
     """
 
-    fake_cluster: FakeCluster | None
+    inline_mode: InlineMode | None
 
     def __init__(
         self,
@@ -222,14 +221,16 @@ class Client(BaseClient, PicklableClient):
     def testing(
         self, *, run: bool = True, handlers: Mapping[str, Handler] | None = None, lifespan: bool = False
     ) -> Iterator[list[Job]]:
-        """Replaces the cluster with an in-memory fake, and yields the list of submitted jobs.
+        """Replaces the cluster with a recorder, and yields the list of submitted jobs; see docs/clients/testing.md.
 
-        Functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only recorded.
-        With `lifespan`, the lifespan hooks run around the block.
+        Plain functions run during their submission, as do the `handlers` for custom kinds. With `run=False`, jobs are only
+        recorded. With `lifespan`, the lifespan hooks run around the block. Anything else raises `NotImplementedError`.
         """
-        fake = FakeCluster(self.functions, self._listed, run=run, handlers=handlers)
-        with self._using_fake(fake), self.functions.lifespan.running() if lifespan else nullcontext():
-            yield fake.jobs
+        from .testing.inline import InlineMode  # noqa: PLC0415  Only tests need that package.
+
+        mode = InlineMode(self, run=run, handlers=handlers or {})
+        with self._using_inline_mode(mode), self.functions.lifespan.running() if lifespan else nullcontext():
+            yield mode.jobs
 
     def close(self) -> None:
         """Closes idle connections. The client remains usable."""
@@ -349,7 +350,7 @@ class Client(BaseClient, PicklableClient):
         return Group(self, name).refresh()
 
     def start_batch(self, group: str) -> None:
-        """Starts a new, empty batch in a group. The previous batch keeps its jobs and callbacks. Requires raftq 0.13.0."""
+        """Starts a new, empty batch in a group. The previous batch keeps its jobs and callbacks."""
         self.call(endpoints.start_batch(group))
 
     def groups(self, prefix: str | None = None, *, active: bool = False) -> Iterator[Group]:
@@ -450,6 +451,11 @@ class Client(BaseClient, PicklableClient):
 class Job(JobFields):
     """A handle to a job. A property fetches the job if the handle lacks its data, and a change returns the handle."""
 
+    def _field(self, name: str) -> Any:
+        if self.client.inline_mode is not None and name == "title":
+            self.client.inline_mode.reject("read the title of a job")
+        return super()._field(name)
+
     def _fetch_missing(self) -> bool:
         self.with_all_fields({**self.fields, **self.client.call(endpoints.job(self.id))})
         return True
@@ -542,7 +548,7 @@ class Job(JobFields):
         """Returns the command's output so far, in the fields `stdout` and `stderr`."""
         fields = self.client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
-            # Older nodes store only the head and tail of the output.
+            # The job's head and tail of the output can outlast the full output.
             with suppress(NotFound):
                 if not is_complete(fields, name):
                     data = self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])

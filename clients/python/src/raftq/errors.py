@@ -248,7 +248,7 @@ class JobFailed(Error):
         #: The number of the signal that terminated the process.
         self.signal: int | None = last.get("signal")
         self.error: str = last.get("error") or ""
-        #: The error in one line. `None` if the cluster is too old to report it.
+        #: The error in one line. `None` if the job has no stored summary.
         self.summary: str | None = last.get("summary")
         self.stdout: str = last.get("stdout") or ""
         self.stderr: str = last.get("stderr") or ""

@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, Generic, Literal, cast
 
 from . import _endpoints as endpoints
-from . import _legacy
 from ._results import JobResult
 from ._slot_loan import blocking_wait, current_loan
 from ._transport.clock import now
@@ -132,10 +131,7 @@ class Group(GroupFields, Generic[R]):
     def _members(self) -> tuple[list[Job], dict[int, JobResult]]:
         listing = MemberListing(self.name, self._client.functions.may_rebuild)
         while listing.call is not None:
-            try:
-                listing.feed(self._client.call(listing.call))
-            except NotFound as error:
-                listing.recover(error)
+            listing.feed(self._client.call(listing.call))
         return [self._client._listed(row) for row in listing.rows], listing.results  # noqa: SLF001
 
     def _has_fields(self) -> bool:
@@ -199,10 +195,7 @@ class AsyncGroup(GroupFields):
     async def _members(self) -> tuple[list[aio.Job], dict[int, JobResult]]:
         listing = MemberListing(self.name)
         while listing.call is not None:
-            try:
-                listing.feed(await self._client.call(listing.call))
-            except NotFound as error:
-                listing.recover(error)
+            listing.feed(await self._client.call(listing.call))
         return [self._client._listed(row) for row in listing.rows], listing.results  # noqa: SLF001
 
 
@@ -232,13 +225,6 @@ class MemberListing:
         except StopIteration:
             self.call = None
 
-    def recover(self, error: NotFound) -> None:
-        """Handles an error of `call`. An older node doesn't know the route for results, and returns an error without details."""
-        if error.details or self.call is None or self.call.path != endpoints.group_results(self._name, None).path:
-            raise error
-        self._steps = self._list_without_route()
-        self.call = next(self._steps)
-
     def _list(self) -> Generator[Request[Any], Any, None]:
         pages = [(yield endpoints.group_results(self._name, None))]
         while pages[-1]["next"] is not None:
@@ -252,10 +238,6 @@ class MemberListing:
         self.rows = [{"id": record["id"], "status": record["status"]} for record in records]
         succeeded = [record for record in records if record["status"] == "success"]
         self.results = {record["id"]: JobResult(record) for record in succeeded if not self._needs_op(record.get("result"))}
-
-    def _list_without_route(self) -> Generator[Request[Any], Any, None]:
-        self.rows, total = yield from _legacy.list_members(self._name)
-        self._check_deleted(total - len(self.rows), len(self.rows))
 
     def _check_deleted(self, deleted: int, listed: int) -> None:
         if deleted:

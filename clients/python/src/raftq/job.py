@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import _endpoints as endpoints
-from . import _legacy, _results
+from . import _results
 from ._transport.clock import now
 from ._wire.request import Request
 from .errors import JobFailed, NotFetched
@@ -22,10 +22,17 @@ log = logging.getLogger("raftq")
 ENDED = frozenset({"success", "error", "canceled"})
 # A buried job has not finished, but its status doesn't change until a user kicks it.
 SETTLED = ENDED | {"buried"}
+#: The state for each status that has only one, and whose name differs.
+STATES = {
+    **dict.fromkeys(("queued", "blocked"), "waiting"),
+    **dict.fromkeys(("reserved", "canceling"), "running"),
+    "success": "succeeded",
+    "error": "failed",
+}
 
 
 def continuation_of(fields: Mapping[str, Any]) -> int | None:
-    """Returns the latest known job of a workflow that has continued. Older nodes report only the next job."""
+    """Returns the latest known job of a workflow that has continued."""
     return fields.get("latest_continuation") or fields.get("continued_as")
 
 
@@ -34,7 +41,7 @@ class JobFields:
 
     #: Whether `fields` contains everything that the node reports, as opposed to a listing's selection.
     _has_all_fields = False
-    #: After a signal, `stream(after=job.stream_after)` skips what the job had emitted before. `None` on an older cluster.
+    #: After a signal, `stream(after=job.stream_after)` skips what the job had emitted before.
     stream_after: int | None = None
 
     def __init__(self, job_id: int, existed: bool = False, fields: dict[str, Any] | None = None) -> None:
@@ -81,13 +88,17 @@ class JobFields:
         """`waiting`, `scheduled`, `retrying`, `running`, `succeeded`, `failed`, `on_hold` or `canceled`; `None` like `status`."""
         if "state" in self.fields or self.status is None:
             return self.fields.get("state")
+
+        # The response to a change has only the status.
         if self.status == "delayed":
-            self._field("state")
-        return self.fields.get("state") or _legacy.state({**self.fields, "suspended": self.suspended})
+            return self._field("state") or ("retrying" if self.fields.get("fail_reason") else "scheduled")
+        if self.status == "buried":
+            return "failed" if self.suspended == "failed" else "on_hold"
+        return STATES.get(self.status, self.status)
 
     @property
     def title(self) -> str | None:
-        """One short line that says what the job does, such as `send_mail("ann")`. `None` in test mode."""
+        """One short line that says what the job does, such as `send_mail("ann")`."""
         title: str | None = self._field("title")
         return title
 
@@ -107,9 +118,8 @@ class JobFields:
         """Why a buried job doesn't run: `failed`, `on_hold` or `unschedulable`. `None` for all other jobs."""
         if self._field("status") != "buried":
             return None
-        if "held_by" not in self.fields:
-            self._field("suspended")
-        return self.fields.get("suspended") or _legacy.suspension(self.fields)
+        reason: str | None = self._field("suspended")
+        return reason
 
     @property
     def wait_reasons(self) -> list[dict[str, Any]]:
@@ -157,7 +167,7 @@ class JobFields:
         return data
 
     def _field(self, name: str) -> Any:
-        """Returns a field, or `None` if the node is too old to have the field."""
+        """Returns a field, or `None` if the job doesn't have the field."""
         if not self._has(name):
             raise NotFetched(f"cannot read the {name} of job {self.id} before it is fetched: call `await job.refresh()` first")
         return self.fields.get(name)

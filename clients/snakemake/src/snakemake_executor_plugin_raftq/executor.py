@@ -142,7 +142,6 @@ class Executor(RemoteExecutor):
             # Snakemake's `--retries` submits a new job, so the failed job must finish instead of staying on hold.
             "on_failure": "error",
         }
-        # Older nodes reject this field even if it is empty.
         if named := named_resources_of(resources):
             spec["resources"] = named
         return spec

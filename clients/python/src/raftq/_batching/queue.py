@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import copy
-import time
 from collections import deque
 from collections.abc import Iterable, Mapping
 from concurrent.futures import InvalidStateError
@@ -45,7 +44,7 @@ def is_mergeable(spec: Mapping[str, Any]) -> bool:
     """Returns whether a job means the same in a batch as on its own.
 
     Relative and group dependencies could refer to other callers' jobs in a batch, so only dependencies on IDs are allowed.
-    A cluster that doesn't support conflict policies yet rejects the entire request, which would fail the other callers too.
+    The cluster plans a request as a whole, so a job would not see what another caller's conflict policy has done with its key.
     """
     if not REQUEST_FIELDS.isdisjoint(spec) or spec.get("on_conflict") not in (None, "keep"):
         return False
@@ -84,8 +83,7 @@ class Batch:
 
     def __init__(self, members: list[Submission], key: str) -> None:
         self.members = members
-        request = endpoints.submit_encoded([one.body for one in members], key)
-        self.request: Request[list[Submitted | ApiError]] = request._replace(created_at=time.time())
+        self.request: Request[list[Submitted | ApiError]] = endpoints.submit_encoded([one.body for one in members], key)
         #: The earliest deadline of the callers that are still waiting.
         self.deadline = min(member.deadline for member in members)
 

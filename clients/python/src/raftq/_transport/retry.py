@@ -20,7 +20,6 @@ from typing import Generic, TypeVar
 
 from .. import errors
 from .._wire.http11 import Response, encode, header_value
-from .._wire.rejections import requires_upgrade
 from .._wire.request import Request
 from .addresses import ConnectTimeout
 from .advice import with_advice
@@ -298,8 +297,6 @@ class RetryState(Generic[T]):
         return self._pause() if self._foreign_responses[self.node] > 1 else self._within_deadline(0)
 
     def _is_transient(self, error: errors.ApiError) -> bool:
-        if self._call.has_fallback and requires_upgrade(error):
-            return False
         transient = (errors.NoLeader, errors.NotLeader, errors.Busy, errors.Timeout, errors.OutcomeUnknown)
         # A node may have applied a write before failing. Only a retry with the same key reveals the outcome.
         return isinstance(error, transient) or (self._call.is_write and isinstance(error, errors.Internal))

@@ -47,10 +47,6 @@ class _Request(NamedTuple):
     key: str | None = None
     #: Whether an earlier call with the same key may have been applied.
     is_uncertain: bool = False
-    #: Whether the caller has a fallback for a feature level that is too low, so that the session doesn't retry that error.
-    has_fallback: bool = False
-    #: The wall time at which the client built a request for which it has generated the key.
-    created_at: float | None = None
 
 
 class Request(_Request, Generic[T]):

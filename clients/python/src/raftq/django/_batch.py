@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, NamedTuple, cast
 
 from .._batching.queue import BYTES_MAX, JOB_ERRORS, JOBS_MAX, is_mergeable
-from .._wire.rejections import rejects_policy
 from .._wire.request import to_json
 from ..client import Client
 from ..errors import ApiError, NoLeader, OutcomeUnknown, Timeout, Unreachable
@@ -21,7 +20,7 @@ class CommittedJob(NamedTuple):
 
     client: Client
     spec: Mapping[str, Any]
-    #: Submits the job in a request of its own, with the fallbacks for older clusters.
+    #: Submits the job in a request of its own.
     submit_alone: Callable[[], object]
     on_submitted: Callable[[], object] = lambda: None
 
@@ -53,21 +52,18 @@ class BatchSubmitter:
             results = self._client.submit_each(specs())
         except Exception as error:  # noqa: BLE001  The commit raises the error.
             # One job can make a submit hook raise, or make the cluster reject the whole request.
-            if not is_encoded or isinstance(error, JOB_ERRORS) or (isinstance(error, ApiError) and rejects_policy(error)):
+            if not is_encoded or isinstance(error, JOB_ERRORS):
                 return batch
             self._has_timed_out = isinstance(error, DEADLINE_ERRORS)
             self._errors.extend([error] * len(batch))
             return []
 
-        remaining = []
         for job, result in zip(batch, results):
-            if not isinstance(result, ApiError):
-                self._notify(job)
-            elif rejects_policy(result):
-                remaining.append(job)
-            else:
+            if isinstance(result, ApiError):
                 self._errors.append(result)
-        return remaining
+            else:
+                self._notify(job)
+        return []
 
     def _submit_alone(self, job: CommittedJob) -> None:
         if self._has_timed_out:

@@ -68,7 +68,7 @@ def delay_on_commit(function: Function[P, Any], /, *args: P.args, **kwargs: P.kw
 def submit(job: CommittedJob) -> None:
     """Submits a job with the other jobs of its commit, or immediately if it did not wait for a commit."""
     commit = _current_commit.get()
-    if commit is not None and commit.is_collecting and job.client.fake_cluster is None:
+    if commit is not None and commit.is_collecting and job.client.inline_mode is None:
         commit.jobs.setdefault(job.client, []).append(job)
         return
 

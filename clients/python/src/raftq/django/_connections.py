@@ -24,7 +24,7 @@ def manage_connections(client: Client) -> None:
 
 def _cleaning_up(client: Client) -> Iterator[None]:
     """Adds the cleanup outside all other middleware and hooks, which can also use the database."""
-    if client.fake_cluster is not None:  # The fake runs jobs with the connection of the test's own transaction.
+    if client.inline_mode is not None:  # Inline mode runs jobs with the connection of the test's own transaction.
         yield
         return
 

@@ -6,12 +6,12 @@ import time
 import uuid
 from collections.abc import Mapping, Sequence
 from datetime import datetime
+from functools import partial
 from typing import Any
 
 from ..client import Job
 from ..errors import NotFound
 from ..functions import options as function_options
-from ..functions._legacy import submit_with_policy
 from ..functions.naming import job_name
 from ..functions.routing import kind_of
 from ..functions.schedules import FIELDS as SCHEDULE_OPTIONS
@@ -72,14 +72,14 @@ class RaftqBackend(BaseTaskBackend):
         policy = _implied_policy(options)
 
         def submit() -> None:
-            if client.fake_cluster is not None:
-                # The fake runs jobs in this process, where no worker has registered the task.
+            if client.inline_mode is not None:
+                # Inline mode runs jobs in this process, where no worker has registered the task.
                 register_tasks(client, self, [defined_tasks[task.module_path]])
 
             # The job carries this time, so that every copy of the result has the same value.
             call["django"]["enqueued_at"] = time.time_ns() // 1_000_000
             full_spec = spec if policy is None else {**spec, "on_conflict": policy}
-            _commit.submit(CommittedJob(client, full_spec, lambda: submit_with_policy(client, spec, policy), on_submitted))
+            _commit.submit(CommittedJob(client, full_spec, partial(client.submit, **full_spec), on_submitted))
 
         def on_submitted() -> None:
             update(result, enqueued_at=to_datetime(call["django"]["enqueued_at"]))
@@ -106,8 +106,8 @@ class RaftqBackend(BaseTaskBackend):
 
     def _newest_job(self, key: str) -> Job:
         client = self._options.client
-        if client.fake_cluster is not None:  # The fake can't filter by key.
-            return next(job for job in client.jobs(order="newest") if job.fields.get("unique") == key)
+        if client.inline_mode is not None:  # Inline mode has no listings.
+            return next(job for job in reversed(client.inline_mode.jobs) if job.fields.get("unique") == key).refresh()
         return next(client.jobs(unique=key, archived=True, order="newest", fields="id")).refresh()
 
     def _restore_result(self, call: Mapping[str, Any], job: Mapping[str, Any]) -> Any:

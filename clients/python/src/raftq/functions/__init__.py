@@ -36,8 +36,6 @@ from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_f
 from ..worker.workflow.child_job import ChildJob
 from . import options as function_options
 from . import plain_kind
-from ._legacy import UniqueCallSubmitter
-from ._older_workers import OlderWorkerCheck
 from ._warnings import check_limits
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
@@ -129,9 +127,9 @@ class Function(Generic[P, T]):
         An argument that is valid JSON arrives as JSON, so a tuple arrives as a list. Other arguments, such as dataclasses, are
         rebuilt from their annotations. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
-        spec = self._spec_to_submit(*args, **kwargs)
+        spec = self.spec(*args, **kwargs)
         if function_options.retries_failed_call(self.options, spec):
-            return Pending(self.client.functions.unique_calls.submit(spec))
+            spec["on_conflict"] = "retry_failed"
         return Pending(self.client.submit(**cast("Any", spec)))
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
@@ -142,7 +140,7 @@ class Function(Generic[P, T]):
         """Submits one call per item, with the item as the only argument, and returns the group of these jobs."""
         if "idempotency_key" in self.options:
             raise TypeError("cannot use one idempotency_key for several calls: use unique_call=True instead")
-        spec: Callable[..., Spec] = self._spec_to_submit
+        spec: Callable[..., Spec] = self.spec
         return self.client.submit_group(map(spec, items), group=group)
 
     async def amap(self, items: Iterable[Any], /, *, group: str | None = None) -> Group[T]:
@@ -172,17 +170,11 @@ class Function(Generic[P, T]):
 
     @property
     def schedule(self) -> dict[str, Any] | None:
-        """The function's schedule, if it is periodic. It has the generic kind, until the cluster is known to be current."""
+        """The function's schedule, if it is periodic."""
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
-        return schedule(when, self._job_options() if "kind" in self.options else self._spec(GENERIC_KIND, (), {}))
-
-    def _spec_to_submit(self, /, *args: P.args, **kwargs: P.kwargs) -> Spec:
-        spec = self.spec(*args, **kwargs)
-        if self.client.fake_cluster is None:
-            self.client.functions.older_workers.check(spec, (args, kwargs))
-        return spec
+        return schedule(when, self._job_options() if "kind" in self.options else self._spec(kind_of(self.name), (), {}))
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
@@ -211,7 +203,7 @@ class Function(Generic[P, T]):
 
     def _job_options(self) -> dict[str, Any]:
         fields = {name: value for name, value in self.options.items() if name not in (*function_options.CLIENT_OPTIONS, *FIELDS)}
-        # The worker knows the decorator's limit, and a plain kind has no fallback for a cluster that rejects the field.
+        # A worker applies the decorator's limit to a plain kind, whichever language has submitted the job.
         if "kind" in fields and not self._overrides("timeout_s"):
             fields.pop("timeout_s", None)
         return fields
@@ -284,10 +276,9 @@ class ChildCall(ChildJob[T]):
         is_converted = is_typed or "kind" in self._function.options
         return cast("T", self._function._values.decode_result(data) if is_converted else data)  # noqa: SLF001
 
-    def _continuation_spec(self, task: Task, *, inherits: bool) -> Mapping[str, Any]:
+    def _continuation_spec(self, task: Task) -> Mapping[str, Any]:
         function = self._function
-        is_default = function._is_default if inherits else None  # noqa: SLF001
-        return function_options.continuation_spec(self.spec, function.options, task, is_default)
+        return function_options.continuation_spec(self.spec, function.options, task, function._is_default)  # noqa: SLF001
 
 
 class Decorator(Protocol):
@@ -362,7 +353,6 @@ class FunctionRegistry:
     def __init__(self, client: Client, encode: Callable[[Any], Any] | None, application: Application | None = None) -> None:
         self.client = client
         self.application = application or Application(None, None)
-        self.unique_calls = UniqueCallSubmitter(client)
         self._encode = encoder(encode)
         self._aio: aio.Client | None = None
         self._known: dict[str, Function[..., Any]] = {}
@@ -375,7 +365,6 @@ class FunctionRegistry:
         self.failure_hooks = FailureHooks(self.pipeline)
         self.lifespan = Lifespan(self.pipeline)
         self.workers = WorkerDirectory(lambda: client.request("GET", "/v1/workers")["workers"])
-        self.older_workers = OlderWorkerCheck(client.workers)
 
     def decorator(self, name: str | None, options: Mapping[str, Any]) -> Decorator:
         """Returns a decorator that registers a function as `name`, or as `module:function` by default."""
@@ -438,7 +427,7 @@ class FunctionRegistry:
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
         """Waits for the result of `job` without blocking the event loop."""
-        if self.client.fake_cluster is not None:
+        if self.client.inline_mode is not None:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
 
@@ -537,7 +526,7 @@ class FunctionRegistry:
         # A workflow that has started can resume at any time.
         job = task.job
         if job.get("steps") is None and job.get("final_run") is None:
-            function_options.reject_expired(call, job.get("scheduled_at"))
+            function_options.enforce_stored_deadline(call, job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
         task.is_removed = bool(call.get("remove", function.options.get("remove")))
         task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
+from ..spec import CallKey
 from . import options as function_options
 from .naming import job_name
 from .routing import GENERIC_KIND, is_function_kind, kind_of
@@ -49,7 +50,7 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
 
     if job["name"] == job_name(names[0]):
         job["name"] = job_name(" | ".join(names))
-    if others and isinstance(job.get("unique"), function_options.CallKey):
+    if others and isinstance(job.get("unique"), CallKey):
         job["unique"] = function_options.key_of_chain(job["unique"], names[1:])
     calls[:-1] = [{**call, "hands_on": True} for call in calls[:-1]]
 

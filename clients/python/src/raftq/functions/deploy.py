@@ -6,10 +6,8 @@ import logging
 from collections.abc import Iterable, Mapping
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Union
 
-from .._wire.request import Request, segment, write
-from ..errors import NotFound
+from .._wire.request import segment, write
 from ..spec import serialize_spec, times_to_ms
-from .schedules import with_own_kind
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -50,7 +48,7 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
     functions.application.discover()
     reason = _reason_not_to_prune(client, options)
 
-    schedules = {name: with_own_kind(name, schedule) for name, schedule in functions.schedules.items()}
+    schedules = functions.schedules
     schedules.update((name, dict(schedule)) for name, schedule in options.get("schedules", {}).items())
     limits = options.get("limits", {})
     body: dict[str, Any] = {
@@ -58,10 +56,9 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
         "limits": {**_limits_of(functions.limit_groups, limits), **limits},
         "prune": options.get("prune", False) and reason is None,
         "dry_run": options.get("dry_run", False),
+        "queues": functions.application.queue_settings,
     }
-    if functions.application.queue_settings:  # An older cluster would reject even an empty field.
-        body["queues"] = functions.application.queue_settings
-    changes = _send(client, application, body)
+    changes = client.call(write("PUT", f"/v1/applications/{segment(application)}", body, _changes))
 
     if reason is not None and any(change.action == "obsolete" for change in changes):
         log.warning("the deploy of %s prunes nothing, because %s; to prune anyway, force it", application, reason)
@@ -78,16 +75,6 @@ def _reason_not_to_prune(client: Client, options: DeployOptions) -> str | None:
         return f"{', '.join(failed)} could not be imported"
     has_declarations = len(client.functions) or options.get("schedules") or options.get("limits")
     return None if has_declarations else "it has loaded no functions"
-
-
-def _send(client: Client, application: str, body: Mapping[str, Any]) -> list[Change]:
-    request: Request[list[Change]] = write("PUT", f"/v1/applications/{segment(application)}", body, _changes)
-    try:
-        return client.call(request)
-    except NotFound as error:
-        if error.details:
-            raise
-        raise NotFound("cannot deploy: the cluster lacks that route; upgrade all nodes to raftq 0.13.0") from None
 
 
 def _encoded(name: str, schedule: Mapping[str, Any]) -> dict[str, Any]:

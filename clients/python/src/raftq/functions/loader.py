@@ -26,8 +26,6 @@ log = logging.getLogger("raftq")
 # A package can contain scripts that run on import, so discovery imports only the files that match this pattern.
 DECORATES = re.compile(rb"^[ \t]*@.*task|\.task\(", re.MULTILINE)
 EXCLUDED = re.compile(r"__main__|conftest|tests?|test_.*")
-# How a worker that started before an upgrade tells its new child processes to load the Django project.
-FORMER_DJANGO_MODULE = "raftq.django._worker"
 
 
 class LoadError(Exception):
@@ -44,7 +42,7 @@ class NoFunctions(LoadError):
 
 def load(names: Iterable[str]) -> Client:
     """Imports the modules, or without any, the whole Django project. Returns the client of their functions."""
-    names = [module_name(name) for name in names if name != FORMER_DJANGO_MODULE]
+    names = [module_name(name) for name in names]
     sys.path.insert(0, os.getcwd())
     if not names:
         return _set_up_django().load()

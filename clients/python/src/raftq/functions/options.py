@@ -13,9 +13,7 @@ import warnings
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from .._legacy_calls import write_expiry as write_expiry  # noqa: PLC0414  Releases exported it from here.
-from ..spec import CallKey as CallKey  # noqa: PLC0414  Releases exported it from here.
-from ..spec import FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
+from ..spec import CallKey, FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
 from ._warnings import check_derived_key
@@ -106,27 +104,22 @@ def arguments(call: Invocation, task: Task) -> list[Any]:
 
 
 def time_limit(task: Task, call: Invocation, declared: float | None) -> float:
-    """Returns the limit in seconds for a job without its own: what an older client put in the call, or else the decorator's."""
+    """Returns the limit in seconds for a job without its own: the one stored inside the call, or else the decorator's."""
     limit = call.get("timeout_s", declared) if task.claimed["op"].get("timeout_ms") is None else None
     return limit if isinstance(limit, (int, float)) else math.inf
 
 
-def reject_expired(call: Invocation, scheduled_at: float | None = None) -> None:
-    """Raises `Fail` if the invocation carries its own deadline, as with older clients and clusters, and has missed it."""
+def enforce_stored_deadline(call: Invocation, scheduled_at: float | None = None) -> None:
+    """Raises `Fail` if the call has missed a deadline that is stored inside it. Calls queued below feature level 14 have one."""
     relative = (scheduled_at or math.inf) + call.get("expires_after_ms", math.inf)
     if time.time() * 1000 > call.get("expires_at", relative):
         raise Fail("expired", "the function did not start within its expire_ms; submit a new call", retryable=False)
 
 
-def continuation_spec(
-    call: Spec, options: Mapping[str, Any], task: Task, is_default: Callable[[str], bool] | None
-) -> dict[str, Any]:
-    """Omits the function's defaults, which must not replace what the task's submitter has chosen.
-
-    `is_default` is `None` if the cluster is too old to fill in the task's options.
-    """
+def continuation_spec(call: Spec, options: Mapping[str, Any], task: Task, is_default: Callable[[str], bool]) -> dict[str, Any]:
+    """Omits the function's defaults, which must not replace what the task's submitter has chosen."""
     spec: dict[str, Any] = dict(call)
-    if is_default and spec["kind"] == task.kind:
+    if spec["kind"] == task.kind:
         spec = {name: value for name, value in spec.items() if name in NOT_INHERITED or not is_default(name)}
 
     has_chosen_name = task.job.get("name") not in (None, job_name(task.title))

@@ -18,11 +18,9 @@ from ..errors import Error
 
 log = logging.getLogger("raftq")
 
-#: The kind that all function workers claim. Version 0.5 workers and manually submitted jobs use this kind.
+#: The kind that all function workers claim. Stored schedules and manually submitted jobs can have this kind.
 GENERIC_KIND = "python"
 
-#: Only for programs that import this released name.
-SUBMIT_S = 10.0
 # The maximum age of the cached worker list.
 PASS_ON_S = 1.0
 KIND_BYTES_MAX = 200
@@ -49,17 +47,13 @@ class WorkerDirectory:
         self._refreshed_at = -math.inf
         #: The kinds that the workers advertise.
         self._kinds: set[str] = set()
-        #: Whether any worker doesn't advertise its kinds.
-        self._has_legacy_workers = False
-
-    def kind_for(self, function: str, queue: str) -> str:
-        """Only for programs that call this released method. The kind doesn't depend on the workers."""
-        return kind_of(function)
+        #: Whether the list is unavailable, or a worker doesn't advertise its kinds.
+        self._has_unknown_kinds = False
 
     def may_serve(self, function: str) -> bool:
         """Returns whether another worker might run this function from a job of the generic kind."""
         self._refresh()
-        return self._has_legacy_workers or kind_of(function) in self._kinds
+        return self._has_unknown_kinds or kind_of(function) in self._kinds
 
     def invalidate(self) -> None:
         self._refreshed_at = -math.inf
@@ -76,6 +70,6 @@ class WorkerDirectory:
             workers = [{}]
             self._refreshed_at = now()  # A timeout can outlast the cache, and every call would then wait for its own.
 
-        self._has_legacy_workers = any("kinds" not in worker for worker in workers)
+        self._has_unknown_kinds = any("kinds" not in worker for worker in workers)
         function_workers = [worker for worker in workers if GENERIC_KIND in worker.get("kinds", ())]
         self._kinds = {kind for worker in function_workers for kind in worker["kinds"]}

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._wire.request import segment
 from ..errors import Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
-from . import _legacy
-from .routing import GENERIC_KIND, kind_of
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -28,32 +26,22 @@ def schedule(when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
     return {**when, "spec": spec}
 
 
-def with_own_kind(name: str, wanted: Mapping[str, Any]) -> dict[str, Any]:
-    """Gives the schedule of a function that function's kind, so that the cluster can report that no worker runs it."""
-    spec = wanted["spec"]
-    return {**wanted, "spec": {**spec, "kind": kind_of(name)} if spec["kind"] == GENERIC_KIND else spec}
-
-
-def sync_in_background(
-    client: Client, schedules: Mapping[str, dict[str, Any]], supports: Callable[[str], bool] = lambda _: False
-) -> threading.Thread:
+def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> threading.Thread:
     """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
-    arguments = (client, dict(schedules), supports)
+    arguments = (client, dict(schedules))
     thread = threading.Thread(target=sync_schedules, args=arguments, name="raftq schedules", daemon=True)
     thread.start()
     return thread
 
 
-def sync_schedules(
-    client: Client, schedules: dict[str, dict[str, Any]], supports: Callable[[str], bool] = lambda _: False
-) -> None:
-    """Creates or updates the schedules, retrying after transient errors. `supports` looks up a capability of the cluster."""
+def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
+    """Creates or updates the schedules, retrying after transient errors."""
     pause = threading.Event()
     forbidden: dict[str, list[str]] = {}
     while schedules:
         name, definition = next(iter(schedules.items()))
         try:
-            (_define if supports("declarations") else _define_on_older_cluster)(client, name, definition)
+            _define(client, name, definition)
         except Forbidden as error:
             forbidden.setdefault(str(error), []).append(name)
         except (Invalid, TooLarge, Unauthorized) as error:
@@ -76,7 +64,7 @@ def sync_schedules(
 def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
     # A worker that restarts during a rolling deploy must not undo that deploy.
     try:
-        client.request("PUT", f"/v1/schedules/{segment(name)}", {**with_own_kind(name, wanted), "unless_deployed": True})
+        client.request("PUT", f"/v1/schedules/{segment(name)}", {**wanted, "unless_deployed": True})
     except Conflict as error:
         if error.details.get("cause") != "deployed":
             raise
@@ -92,12 +80,3 @@ def _report_deployed(client: Client, name: str) -> None:
         log.warning("%s does not run periodically: a deploy has removed its schedule; after a rollback, deploy again", name)
     else:
         log.info("the schedule for %s is managed by `raftq-python deploy`", name)
-
-
-def _define_on_older_cluster(client: Client, name: str, wanted: dict[str, Any]) -> None:
-    # The fallback for older clusters stores a hash in the invocation, which a plain kind doesn't have.
-    is_direct = "args" not in wanted["spec"] or _legacy.keeps_schedule_intervals(client)
-    definition = wanted if is_direct else _legacy.changed_schedule(client, name, wanted)
-    if definition is not None:
-        client.request("PUT", f"/v1/schedules/{segment(name)}", definition)
-        log.info("defined the schedule for %s", name)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING
 
 from .._transport.clock import now
 from .._wire.request import segment
+from ..client import Client
 from ..errors import Error
 from ..functions.startup import started
 from ._redirection import redirected
@@ -26,8 +27,6 @@ from .reset import reset
 
 if TYPE_CHECKING:
     from typing_extensions import Self
-
-    from ..client import Client
 
 HOST = "127.0.0.1"
 POLL_INTERVAL_S = 0.01
@@ -79,8 +78,6 @@ class Node:
 
     def client(self) -> Client:
         """Returns a new client for this node, which ignores the token and the CA in the environment."""
-        from ..client import Client  # noqa: PLC0415  The client imports this package.
-
         return Client(self.address, token="")
 
     @contextmanager
@@ -151,7 +148,7 @@ class Node:
 
             # These variables could make the node use a real configuration, or send a real token to a job.
             environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTQ_")}
-            environment["RAFTQ_TEST_CLOCK"] = "1"  # An older binary ignores the variable, but would reject the flag.
+            environment["RAFTQ_TEST_CLOCK"] = "1"
             with (directory / "log").open("wb") as log:
                 # A separate session keeps Ctrl-C from stopping the node before its workers.
                 process = subprocess.Popen(
@@ -194,7 +191,7 @@ class Node:
         raise RuntimeError(f"cannot start `raftq node`: {cause}\n{log.read_text(errors='replace')}")
 
     def _is_ready(self) -> bool:
-        """Returns whether the node is the leader and has activated its newest permitted feature level."""
+        """Returns whether the node is the leader and serves at its newest permitted feature level."""
         with suppress(Error), self.client() as client:
             client.timeout = 0.5
             status = client.request("GET", "/v1/cluster")

@@ -123,6 +123,8 @@ class Worker:
             "worker": {"id": self.name, "host": host, "pid": os.getpid()},
             "queues": [queues] if isinstance(queues, str) else list(queues),
             "kinds": [kinds] if isinstance(kinds, str) else list(kinds),
+            "steps": True,
+            "step_outcomes": True,
         }
         if lease is not None:
             self._claim["lease_ms"] = int(lease * 1000)
@@ -150,14 +152,11 @@ class Worker:
         self._has_warned = False
         #: Whether each slot has a thread, so that no ready task waits for another task.
         self._has_slot_threads = False
-        #: Whether the first claim for jobs, which doesn't wait, has returned.
+        #: Whether the first claim, which doesn't wait, has returned.
         self._has_claimed = False
 
         self._heartbeat = Heartbeat(client)
         self._registration: dict[str, Any] = {}
-        #: Whether the registration declares the queues and kinds, or `None` until the cluster has listed its capabilities.
-        self._is_declared: bool | None = None
-        self._has_capabilities = threading.Event()
         self._nodes = client._nodes  # noqa: SLF001  A worker is a part of its client.
         self._contact = ContactMonitor(contact_timeout)
 
@@ -174,9 +173,7 @@ class Worker:
         self._signals = StopSignals(self.stop, grace, hurry, self._signal_shutdown)
         self.link.has_interrupted_caller = self._signals.has_interrupted_caller
 
-        self._stop_watcher = StopWatcher(
-            client.session(), self.name, partial(self._supports, "stop_requests"), self._lease_keeper.renew
-        )
+        self._stop_watcher = StopWatcher(client.session(), self.name, self._lease_keeper.renew)
         self._stuck = StuckMonitor(self, self._heartbeat, lambda: self._stop_watcher.tasks, exit_when_stuck)
         self._pipeline = Pipeline()
         #: Fills the slots of tasks that are waiting for other jobs.
@@ -192,14 +189,15 @@ class Worker:
             "slots": self.slots,
             "host": socket.gethostname(),
             "pid": os.getpid(),
+            "queues": self._claim["queues"],
+            "kinds": self._claim["kinds"],
+            # Without `rebuilds_bytes`, a client of version 0.15.0 warns that this worker cannot decode its calls.
             "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"], "rebuilds_bytes": True},
             "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
         }
 
-        # A registration without the devices would hide their pauses from the first claim, so it waits for the capabilities.
-        if not self._resources.gpus:
-            self._heartbeat.enter(self.name, **self._registration)
+        self._heartbeat.enter(self.name, **self._resources.with_gpu_identities(self._registration))
         if not self._in_processes:
             self._free.put(self.slots)
             self._stuck.start()
@@ -287,11 +285,11 @@ class Worker:
 
     def claim_by_id(self, session: Session, job_id: int) -> Task | None:
         """Claims a job for a lent slot and delivers its task. Returns `None` if the job can't be claimed."""
-        request = {name: value for name, value in self._claim_fields().items() if name != "queues"}
+        request = {name: value for name, value in self._claim.items() if name != "queues"}
         with self._exclusive_claim():
             if self.stopping:
                 return None
-            offer = self._resources.offer(identifies_gpus=self._supports("devices"))
+            offer = self._resources.offer()
             sent = now()
             grants = session.call(endpoints.claim({**request, "ids": [job_id], "start": True, **offer.fields}), math.inf)
             offer.assign(grants)
@@ -301,14 +299,6 @@ class Worker:
             task.is_borrowed = True
         self._admit(tasks)
         return next(iter(tasks), None)
-
-    @property
-    def returns_unstarted_tasks(self) -> bool:
-        """Whether the worker is stopping, and can release a job without using an attempt.
-
-        An older cluster would count that release as an interruption, so the worker runs the tasks that it still receives.
-        """
-        return self.stopping and self._supports("release_causes")
 
     def begin_record(self, task: Task, item: bytes, on_recorded: Callable[[dict[str, Any]], None]) -> None:
         """Sends a `record` call for a task that runs in another process."""
@@ -323,11 +313,6 @@ class Worker:
     def cluster_id(self) -> str | None:
         """The cluster to which `members` belong."""
         return self._nodes.guard.cluster
-
-    def await_capability(self, capability: str) -> bool:
-        """Waits for the first response to a claim, and returns whether the cluster has a capability."""
-        self._has_capabilities.wait()
-        return self._supports(capability)
 
     def open_slot(self) -> None:
         """Increases the number of concurrent tasks by one."""
@@ -365,8 +350,7 @@ class Worker:
 
         if self._claims.ident is not None:
             self._last_claim_timer.start()
-        if self._claims.ident is None or self._supports("release_causes"):
-            self._drain()
+        self._drain()
 
     def _abort_claims(self) -> None:
         self._offers.session.close()
@@ -443,59 +427,29 @@ class Worker:
         if self.is_drained:
             self._ready.put(None)
 
-    def _supports(self, capability: str) -> bool:
-        return capability in (self._lease_keeper.capabilities or ())
-
-    def _claim_fields(self) -> dict[str, Any]:
-        return {**self._claim, **{name: True for name in ("steps", "step_outcomes") if self._supports(name)}}
-
-    def _declare(self) -> None:
-        """Registers again once the capabilities are known, and if the cluster gains or loses `declarations`."""
-        is_declared = self._supports("declarations")
-        has_gpus = bool(self._resources.gpus)
-        if is_declared != self._is_declared and (is_declared or self._is_declared or has_gpus):
-            declaration = {name: self._claim[name] for name in ("queues", "kinds")} if is_declared else {}
-            entry = self._registration
-            if has_gpus and self._supports("devices"):
-                entry = self._resources.with_gpu_identities(entry)
-            self._heartbeat.enter(self.name, **entry, **declaration)
-
-        if self._is_declared is None:
-            self._has_capabilities.set()
-            self.on_ready()
-        self._is_declared = is_declared
-
     def _claim_all(self) -> None:
         try:
             with suppress(SessionClosed):
                 while slots := self._free_slots():
                     self._fill(self._claim_for(slots), slots)
-            if not self.is_drained:
-                self._lease_keeper.flush(min(self._client.timeout, LAST_CLAIM_S))  # A lease call can still bring a task.
         finally:
             self._drain()
 
     def _claim_for(self, slots: int) -> list[Task]:
-        request = {**self._claim_fields(), "max": slots}
-        is_probe = self._lease_keeper.capabilities is None
-        if is_probe:
-            # A claim selects the rules for the workflows that it receives, so it must not receive any until those are known.
-            request.update(start=True, kinds=[])
-        elif not self._has_claimed:
-            request["start"] = True
+        request = {**self._claim, "max": slots}
+        if self._has_claimed:
+            request.update(wait_ms=WAIT_MS, start_rerunnable=True)
         else:
-            request["wait_ms"] = WAIT_MS
-            if self._supports("offers"):
-                request["start_rerunnable"] = True
+            request["start"] = True
 
         try:
             with self._exclusive_claim():
-                offer = self._resources.offer(identifies_gpus=self._supports("devices"))
+                offer = self._resources.offer()
                 sent = now()
                 grants = self._offers.send(request, offer)
-                self._lease_keeper.capabilities = grants.capabilities
-                self._has_claimed = not is_probe or bool(grants)
-                self._declare()
+                if not self._has_claimed:
+                    self._has_claimed = True
+                    self.on_ready()
                 offer.assign(grants)
                 return self._accept(grants, sent, has_started="start" in request)
         except Error as error:
@@ -537,10 +491,9 @@ class Worker:
         """Returns the non-blocking claim to attach to a batch of lease calls, which can't wait for an exclusive claim."""
         if self.stopping or self._resources.is_limited:
             return None
-        return to_json({**self._claim_fields(), "start": True, "max": slots, **self._resources.capacity.fields})
+        return to_json({**self._claim, "start": True, "max": slots, **self._resources.capacity.fields})
 
     def _on_slots_freed(self, grants: endpoints.Grants, sent: float, slots: int) -> None:
-        self._declare()
         self._fill(self._accept(grants, sent, has_started=True) if grants else [], slots)
         self._offers.withdraw_if_outdated()
 
@@ -553,7 +506,7 @@ class Worker:
         """Creates a task for each granted job. `has_started` means that the claim started all of its jobs."""
         jobs = [claimed for claimed in grants if claimed.get("ok", True)]
         for claimed in jobs:
-            claimed.update(capabilities=grants.capabilities, started=has_started or claimed.get("started", False))
+            claimed["started"] = has_started or claimed.get("started", False)
         tasks = [Task(claimed, sent + grants.waited_s, self._lease_keeper, self._client) for claimed in jobs]
         for task in tasks:
             task.link = self.link
@@ -577,7 +530,7 @@ class Worker:
             self._lease_keeper.begin(pending, self._deliver)
 
     def _deliver(self, tasks: list[Task]) -> None:
-        if self.is_drained or self.returns_unstarted_tasks:
+        if self.stopping or self.is_drained:
             for task in tasks:
                 task.requeue("unstarted")
             return
@@ -596,5 +549,5 @@ class Worker:
         for task in admitted:
             self._ready.put(task)
         self.ring()
-        if self.is_drained or self.returns_unstarted_tasks:  # The worker stopped in the meantime.
+        if self.stopping or self.is_drained:  # The worker stopped in the meantime.
             self._release_ready()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import traceback
-from collections.abc import Iterable
 
 from .outcomes import Fail
 
@@ -34,12 +33,6 @@ def format_traceback(error: BaseException) -> str:
         return "".join(parts)
     except Exception as cause:  # noqa: BLE001  The exception's `__str__` is user code.
         return f"{type(error).__name__}, which can't be printed: {type(cause).__name__}"
-
-
-def summarize(error: BaseException, parts: Iterable[str] = ()) -> str:
-    """Joins the nonempty `parts`, or else describes the exception with its type and message."""
-    text = ": ".join(filter(None, parts)) or "".join(traceback.format_exception_only(type(error), error)).strip()
-    return shorten(text, ERROR_BYTES_MAX)
 
 
 def summary_of(error: BaseException) -> str:

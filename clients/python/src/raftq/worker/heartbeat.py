@@ -5,10 +5,10 @@ from __future__ import annotations
 import logging
 import threading
 from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from ..errors import Error
-from . import _legacy
 
 if TYPE_CHECKING:
     from ._client import WorkerClient
@@ -55,7 +55,7 @@ class Heartbeat:
             self._changed.clear()
             for name, entry in list(self._entries.items()):
                 metadata = {"metadata": {**entry.get("metadata", {}), **self._metadata}} if self._metadata else {}
-                self._try(_legacy.register_worker, self._client, name, {**entry, **metadata})
+                self._try(partial(self._client.enter_worker, name, **{**entry, **metadata}))
             self._changed.wait(TTL_S / 3)
         for name in self._entries:
             self._try(self._client.remove_worker, name)

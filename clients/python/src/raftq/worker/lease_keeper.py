@@ -12,7 +12,6 @@ the load. An outcome has no deadline: it is sent even if the lease has run out l
 from __future__ import annotations
 
 import contextlib
-import json
 import logging
 import math
 import threading
@@ -26,9 +25,8 @@ from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.session import Session, SessionClosed
 from ..errors import ApiError, Error
-from . import _legacy
 from ._queues import Inbox, get_within
-from .task import SUCCESS, Fail, Task
+from .task import Fail, Task
 from .workflow.rejection import outcome_of_rejection
 
 log = logging.getLogger("raftq")
@@ -75,8 +73,6 @@ class LeaseCall(NamedTuple):
     on_started: Callable[[list[Task]], None] | None = None
     #: For a `record`, receives the call's result.
     on_recorded: Callable[[dict[str, Any]], None] | None = None
-    #: Whether the call has `delay_limit`, which an older cluster rejects.
-    delays_limit: bool = False
 
 
 class _Renewal(NamedTuple):
@@ -105,11 +101,7 @@ class LeaseKeeper:
         self._claim = claim
         #: Receives the claimed jobs, the time at which the claim was sent, and the number of freed slots.
         self._granted = granted
-        #: What the cluster supports according to its latest response, or `None` before the first response.
-        self.capabilities: tuple[str, ...] | None = None
-        #: The events to set once the outbox is empty.
-        self._flushes: list[threading.Event] = []
-        #: Contains tasks to hold or drop, calls to send, renewals or their times, flush events, and `None` to wake the thread.
+        #: Contains tasks to hold or drop, calls to send, renewals or their times, and `None` to wake the thread.
         self._inbox: Inbox[Any] = Inbox()
         self._held: dict[int, Task] = {}
         self._outbox: deque[LeaseCall] = deque()
@@ -142,12 +134,6 @@ class LeaseKeeper:
         """Renews the lease of `task` immediately."""
         self._inbox.put(_Renewal(task))
 
-    def flush(self, timeout: float) -> None:
-        """Waits until the responses to all earlier calls have been handled."""
-        flushed = threading.Event()
-        self._inbox.put(flushed)
-        flushed.wait(timeout)
-
     def drop(self, task: Task) -> None:
         """Stops renewing the lease of `task`."""
         task.left = True
@@ -165,9 +151,7 @@ class LeaseKeeper:
                 self.surplus.pop()
                 slots = 0
 
-        # A child process hands over only the encoded call. A success cannot delay a limit, which saves decoding most calls.
-        delays_limit = not task.begins_with(item, SUCCESS.encode()) and "delay_limit" in json.loads(item)
-        self._inbox.put(LeaseCall(task, item, ends=True, slots=slots, delays_limit=delays_limit))
+        self._inbox.put(LeaseCall(task, item, ends=True, slots=slots))
 
     def record(self, task: Task, item: bytes) -> dict[str, Any]:
         """Sends a `record` call with the next request, and waits for the call's result."""
@@ -221,8 +205,6 @@ class LeaseKeeper:
             try:
                 self._collect()
                 self._send()
-                while self._flushes and not self._outbox:
-                    self._flushes.pop().set()
             except SessionClosed:
                 return
             except Error as error:
@@ -268,8 +250,6 @@ class LeaseKeeper:
             self._outbox.extend(message)
         elif isinstance(message, (_Renewal, _Emission)):
             self._take_renewal(message)
-        elif isinstance(message, threading.Event):
-            self._flushes.append(message)
         elif isinstance(message, float):
             self._next_touch = min(self._next_touch, message)
 
@@ -327,9 +307,7 @@ class LeaseKeeper:
             return
         free = sum(call.slots for call in batch)
         claim = self._claim(free) if free and not self._isolated else None
-        # Retrying until the cluster has been upgraded would block all renewals.
-        has_fallback = any(call.delays_limit for call in batch)
-        request = endpoints.leases([call.item for call in batch], claim, has_fallback=has_fallback)
+        request = endpoints.leases([call.item for call in batch], claim)
 
         sent = now()
         try:
@@ -350,7 +328,6 @@ class LeaseKeeper:
             self._outbox.extendleft(reversed(batch))
             raise
         else:
-            self.capabilities = jobs.capabilities
             self._on_response(batch, results, jobs, sent)
 
     def _renew_separately(self, rejected: list[LeaseCall]) -> None:
@@ -438,13 +415,6 @@ class LeaseKeeper:
             return None
         if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
-
-        # An older cluster rejects an outcome that has newer fields, so the outcome is sent again with one field less.
-        simpler = _legacy.without_optional_fields(call.item) if call.ends else None
-        if simpler is not None:
-            if call.delays_limit:
-                log.warning("cannot delay the limit group of job %s, so only this job waits: %s", task.id, error["message"])
-            return self._outbox.append(LeaseCall(task, simpler, ends=True))
 
         log.error("the cluster rejected a report for job %s: %s", task.id, error["message"])
         if not call.ends:

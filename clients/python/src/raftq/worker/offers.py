@@ -36,7 +36,6 @@ class _OpenClaim:
     def __init__(self, request: Mapping[str, Any], resources: Offer) -> None:
         self.resources = resources
         self.waits = bool(request.get("wait_ms"))
-        self.can_withdraw = bool(request.get("start_rerunnable"))
         #: Acquired, and never released, by the first caller that withdraws the claim.
         self.withdrawal = threading.Lock()
         self.returned = threading.Event()
@@ -66,7 +65,7 @@ class OfferSender:
             claim.returned.set()
 
     def withdraw(self) -> None:
-        """Makes the waiting claim return as soon as possible, if the cluster supports that."""
+        """Makes the waiting claim return as soon as possible."""
         self._withdraw(self._open)
 
     def withdraw_if_outdated(self) -> None:
@@ -79,14 +78,13 @@ class OfferSender:
         """Ends the waiting claim, and prevents further claims."""
         self._is_stopped = True
         claim = self._open
-        if claim is None or (claim.waits and not claim.can_withdraw):
-            # Such a claim only reserves jobs, which return to their queues when their leases expire.
+        if claim is None:
             self.session.close()
         else:
             self._withdraw(claim)
 
     def _withdraw(self, claim: _OpenClaim | None) -> None:
-        if claim is not None and claim.can_withdraw and claim.withdrawal.acquire(blocking=False):
+        if claim is not None and claim.waits and claim.withdrawal.acquire(blocking=False):
             threading.Thread(target=self._withdraw_until_returned, args=(claim,), name="raftq withdrawal", daemon=True).start()
 
     def _withdraw_until_returned(self, claim: _OpenClaim) -> None:

@@ -1,7 +1,6 @@
 """Tracks a worker's named resources: GPUs, amounts and labels.
 
-Each claim offers the resources that are free. The cluster grants only jobs that fit, and chooses their devices. Below feature
-level 12, this module assigns the devices by the cluster's rule and in the cluster's order, so that every granted job fits.
+Each claim offers the resources that are free. The cluster grants only jobs that fit, and chooses their devices.
 Amounts are integers in thousandths.
 """
 
@@ -34,8 +33,6 @@ class Offer:
         self._amounts = amounts
         #: The free share of each GPU, by device ID.
         self._devices = devices
-        #: Whether the cluster chooses the devices, which lets it skip those that are paused or have failed the job.
-        self.identifies_gpus = False
         #: The tasks that were using the other resources.
         self.users: list[Task] = []
 
@@ -46,20 +43,19 @@ class Offer:
 
     @property
     def fields(self) -> dict[str, Any]:
-        """The fields for a claim or a registration. They are empty without resources, because older nodes reject them."""
+        """The fields for a claim or a registration."""
         named: dict[str, Any] = dict.fromkeys(self._labels, True)
         named.update((name, amount / UNIT) for name, amount in self._amounts.items())
         if self._devices:
             named[GPU] = [share / UNIT for share in self._devices.values()]
-        identified = {"gpu_ids": list(self._devices)} if self._devices and self.identifies_gpus else {}
+        identified = {"gpu_ids": list(self._devices)} if self._devices else {}
         return {"named_resources": named, **identified} if named else {}
 
     def assign(self, granted: Iterable[dict[str, Any]]) -> None:
         """Adds the assigned device IDs to each job of a claim response, as `gpus`."""
         for claimed in granted if self._devices else ():
             if claimed.get("ok", True):
-                claimed["gpus"] = claimed["job"].get("gpus") or self._select_devices(_requests(claimed).get(GPU, 0))
-                self.subtract(claimed)
+                claimed["gpus"] = claimed["job"].get("gpus") or []
 
     def subtract(self, claimed: Mapping[str, Any]) -> None:
         """Removes the resources that a claimed job uses."""
@@ -68,11 +64,6 @@ class Offer:
             self._amounts[name] -= requests[name]
         for device in claimed.get("gpus", ()):
             self._devices[device] -= min(requests[GPU], UNIT)
-
-    def _select_devices(self, amount: int) -> list[str]:
-        """Puts a fraction on the fullest device with enough capacity, which leaves whole devices for the jobs that need them."""
-        fitting = [device for device, free in self._devices.items() if free >= min(amount, UNIT)]
-        return sorted(fitting, key=self._devices.__getitem__)[: math.ceil(amount / UNIT)]
 
 
 class ResourceLedger:
@@ -104,13 +95,14 @@ class ResourceLedger:
 
     def with_gpu_identities(self, registration: Mapping[str, Any]) -> dict[str, Any]:
         """Adds what identifies the devices to a registration, so that they can be paused."""
+        if not self._devices:
+            return dict(registration)
         uuids = [device.uuid for device in self._devices if device.uuid is not None]
         return {**registration, "gpu_ids": self.gpus, "metadata": {**registration["metadata"], "gpu_hardware": {"uuids": uuids}}}
 
-    def offer(self, *, identifies_gpus: bool = False) -> Offer:
+    def offer(self) -> Offer:
         """Returns the free resources. A task that has lost its lease keeps its resources until its code has stopped."""
         offer = self.capacity
-        offer.identifies_gpus = identifies_gpus
         offer.users = [task for task in self._tasks if not task.ended]
         for task in offer.users:
             offer.subtract(task.claimed)

@@ -1,4 +1,4 @@
-"""Records why and by when a task must stop. Threads, coroutines, child processes and the test mode all follow this state."""
+"""Records why and by when a task must stop. Threads, coroutines, child processes and inline mode all follow this state."""
 
 from __future__ import annotations
 
@@ -85,13 +85,11 @@ class StopState:
     def apply(self, entry: Mapping[str, Any]) -> bool:
         """Applies a stop request or the result of a lease call. Returns whether the entry tells the task to stop."""
         self.is_recalled |= entry.get("stop") == "recall"
-        cancel = entry.get("cancel")
-        # Older clusters send only `cancel`.
-        cause: Any = entry.get("stop") or ("canceled" if cancel in ("term", "kill") else None)
+        cause: Any = entry.get("stop")
         if cause not in ("canceled", "timeout"):
             return False
 
-        if cancel == "kill":
+        if entry.get("cancel") == "kill":
             self.grace_s = 0
         self.request(cause)
         return True

@@ -25,10 +25,9 @@ PAUSE_MAX_S = 4.0
 class StopWatcher:
     """Keeps a long poll open while the worker has unfinished tasks."""
 
-    def __init__(self, session: Session, worker: str, is_supported: Callable[[], bool], renew: Callable[[Task], None]) -> None:
+    def __init__(self, session: Session, worker: str, renew: Callable[[Task], None]) -> None:
         self._session = session
         self._worker = worker
-        self._is_supported = is_supported
         #: Sends a renewal, which starts the grace period in the cluster.
         self._renew = renew
         self._changed = threading.Condition()
@@ -92,9 +91,7 @@ class StopWatcher:
         """Waits until there is a reason to poll. Returns false after `close`."""
         with self._changed:
             while not self._session.is_closed:
-                is_busy = bool(self.tasks)
-                if is_busy and self._is_supported():
+                if self.tasks:
                     return True
-                # The cluster can be upgraded during a long job.
-                self._changed.wait(PAUSE_MAX_S if is_busy else None)
+                self._changed.wait()
         return False

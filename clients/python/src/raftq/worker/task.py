@@ -7,14 +7,12 @@ import inspect
 import logging
 import sys
 import threading
-import time
 from collections.abc import Callable, Iterable, Mapping
 from datetime import datetime, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 
 from .. import _results
-from .._legacy_calls import with_options_in_arguments
 from .._transport.clock import now
 from .._wire.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
@@ -106,7 +104,7 @@ class Task(TaskUpdates):
 
     def __init__(self, claimed: dict[str, Any], sent: float, holder: LeaseHolder, client: WorkerClient | None = None) -> None:
         super().__init__(client)
-        #: The job's entry in the claim response, to which the worker adds `gpus` and the cluster's `capabilities`.
+        #: The job's entry in the claim response, to which the worker adds `gpus`.
         self.claimed = claimed
         self._holder = holder
         self.id: int = claimed["job"]["id"]
@@ -170,12 +168,12 @@ class Task(TaskUpdates):
 
     @property
     def failures(self) -> int | None:
-        """The number of retries that this op has used. Snoozes and lost leases don't count. `None` if the node is too old."""
+        """The number of retries that this op has used. Snoozes and lost leases don't count."""
         return self.job.get("failures")
 
     @property
     def retries(self) -> int | None:
-        """The job's retry limit. This attempt is the last if `failures` equals the limit. `None` if the node is too old."""
+        """The job's retry limit. This attempt is the last if `failures` equals the limit."""
         return self.job.get("retries")
 
     @property
@@ -256,31 +254,21 @@ class Task(TaskUpdates):
         return self.gone
 
     @property
-    def has_receipts(self) -> bool:
-        """Whether the cluster wants to know what the handler of a workflow has received."""
-        return self.claimed.get("replay") is not None
-
-    @property
     def is_recalled(self) -> bool:
         """Whether a canceled workflow must end its run at the next step boundary."""
         self.link.poll()
-        return self.has_receipts and self.stop.is_recalled
+        return self.stop.is_recalled
 
     @property
     def _is_workflow(self) -> bool:
         return self._workflow is not None or self.job.get("steps") is not None
-
-    def _serialize_child(self, spec: Mapping[str, Any]) -> dict[str, Any]:
-        # A rejected child can't be sent again. Receipts came with the same feature level as start deadlines.
-        fields = serialize_spec(spec)
-        return fields if self.has_receipts else with_options_in_arguments(fields, time.time())
 
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
         if self.stop.noticed == "lost":
             return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
 
-        specs = [self._serialize_child(spec) for spec in jobs]
+        specs = [serialize_spec(spec) for spec in jobs]
         if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
 
@@ -320,9 +308,9 @@ class Task(TaskUpdates):
             self._workflow.is_last = not retryable
         if self._is_failed_by_handler:
             optional_fields["raised_by_handler"] = True
-        if summary and self.supports("summaries"):
+        if summary:
             optional_fields["summary"] = summary
-        if signal is not None and self.supports("attempt_facts"):
+        if signal is not None:
             optional_fields["signal"] = signal
         self._end_with_failure({**fields, **optional_fields, **_delay_limit_field(delay_limit, delay)})
 
@@ -330,7 +318,7 @@ class Task(TaskUpdates):
     def _is_failed_by_handler(self) -> bool:
         """Whether a failure now would be a workflow's own decision, after which a final run has nothing to compensate."""
         run = self._workflow
-        if not self.job.get("step_outcomes") or self.scope is None:
+        if self.scope is None:
             return False  # Without a scope, this task only supervises a handler in another process.
         return self.job.get("steps") is not None if run is None else run.ending is None or run.is_closed
 
@@ -352,19 +340,13 @@ class Task(TaskUpdates):
         """Reports that the work was stopped partway."""
         if self.stop.cause != "timeout":
             return self.requeue("interrupted")
-        # An older cluster uses the last line as the summary.
         error = shorten(f"{details.rstrip()}\n{self.stop.timeout_message}".lstrip(), ERROR_BYTES_MAX)
-        summary = {"summary": self.stop.timeout_message} if self.supports("summaries") else {}
-        self._end_with_failure({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error, **summary})
+        summary = self.stop.timeout_message
+        self._end_with_failure({"do": "finish", "outcome": "failure", "fail_reason": "time", "error": error, "summary": summary})
 
     def release_item(self, cause: ReleaseCause, delay: float = 0, fields: Mapping[str, Any] | None = None) -> bytes:
         """Encodes a release."""
-        stated = {"cause": cause} if self.supports("release_causes") else {}
-        return self.item(to_json({"do": "release", "delay_ms": _ms(delay), **stated, **(fields or {})})[1:-1].decode())
-
-    def supports(self, capability: str) -> bool:
-        """Returns whether the cluster had a capability when it granted the job."""
-        return capability in self.claimed.get("capabilities", ())
+        return self.item(to_json({"do": "release", "delay_ms": _ms(delay), "cause": cause, **(fields or {})})[1:-1].decode())
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job on hold until a user kicks it, optionally with a new priority."""
@@ -471,7 +453,7 @@ class Task(TaskUpdates):
             self._workflow.review_outcome(is_success=outcome == "success")
 
         # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
-        if self.has_receipts and (outcome == "failure" or (outcome == "success" and self._is_workflow)):
+        if outcome == "failure" or (outcome == "success" and self._is_workflow):
             receipt = {} if self._workflow is None else self._workflow.receipt_for(outcome)
             fields = {**fields, "receipt": receipt}
         return self.item(to_json(fields)[1:-1].decode())

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, cast
 from .._transport.clock import now
 from .._wire.request import to_json
 from .error_text import ERROR_BYTES_MAX, head
-from .outcomes import Fail
 from .workflow._emitted import EmittedValues
 from .workflow.methods import WorkflowMethods
 
@@ -74,9 +73,6 @@ class TaskUpdates(WorkflowMethods):
 
     def emit(self, value: Any) -> None:
         """Sends a JSON value to the readers of `job.stream()`. Raises `ValueError` if it is larger than 64 KiB."""
-        if not self._task.supports("streams"):
-            hint = "upgrade all nodes to raftq 0.13.0, or test with raftq.testing.Node"
-            raise Fail("unsupported", f"cannot emit a value: streams require feature level 13; {hint}", retryable=False)
         violation = excess_of(value, len(to_json(value)), VALUE_BYTES_MAX)
         if violation is not None:
             raise ValueError(f"cannot emit the value: {violation}; emit it in parts")
@@ -153,13 +149,8 @@ class TaskUpdates(WorkflowMethods):
         return run is not None and run.is_cut_short and run.origin_step is None
 
     def _emit_outside_steps(self, value: str) -> None:
-        if self._is_unwinding:
-            return
-        if self._task.has_receipts:
+        if not self._is_unwinding:
             self._emitted_values.add(value)
-        else:
-            # An older cluster stores no count, which leaves only the position of the replay.
-            self._tell_once("value", f'{{"value":{value}}}')
 
     @property
     def _emitted_values(self) -> EmittedValues:

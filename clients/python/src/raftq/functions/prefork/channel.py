@@ -15,8 +15,6 @@ CHUNK_SIZE = 1 << 16
 #: Names the descriptor of a second channel, on which a child receives the results of its `record` calls. Any thread can wait for
 #: such a result, whereas only the main thread and its signal handler read the first channel.
 RESULTS_VARIABLE = "RAFTQ_PYTHON_RESULTS_FD"
-#: Set by a worker that responds to `LendSlot`. A worker that started before an upgrade might not.
-LENDS_VARIABLE = "RAFTQ_PYTHON_LENDS_SLOTS"
 
 # Messages have no padding, which `json.loads` would search for with two regular expressions.
 _parse_json: Callable[[str], tuple[list[Any], int]] = json.JSONDecoder().raw_decode

@@ -33,7 +33,7 @@ from ...worker.task import Task, as_fail, invoke_handler
 from ...worker.workflow.worker_link import LoanAnswer, SlotLender, WorkerLink
 from ..loader import LoadError, load
 from . import messages
-from .channel import LENDS_VARIABLE, RESULTS_VARIABLE, Channel
+from .channel import RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
 if TYPE_CHECKING:
@@ -59,13 +59,12 @@ STEP_EXIT_S = 0.5
 class ChildRunner(SlotLender):
     """Runs the functions that the worker sends, and acts as the lease holder for their tasks."""
 
-    def __init__(self, channel: Channel, functions: FunctionRegistry, results: Channel | None = None) -> None:
+    def __init__(self, channel: Channel, functions: FunctionRegistry, results: Channel) -> None:
         self._channel = channel
         self._results = results
         self._record_lock = threading.Lock()
         self._functions = functions
         self._link = WorkerLink()
-        self._can_lend = os.environ.pop(LENDS_VARIABLE, None) is not None
 
         #: The worker's state, as of the latest message on the channel for results.
         self._is_stopping = False
@@ -124,7 +123,7 @@ class ChildRunner(SlotLender):
 
     def _poll_is_stopping(self) -> bool:
         # A thread that is waiting for a result reads the worker's messages itself.
-        if self._results is not None and self._record_lock.acquire(blocking=False):
+        if self._record_lock.acquire(blocking=False):
             try:
                 with suppress(EOFError, OSError):
                     while isinstance(reply := self._results.receive(0), messages.Reply):
@@ -159,9 +158,6 @@ class ChildRunner(SlotLender):
         return self._channel.receive()
 
     def _run(self, claimed: dict[str, Any]) -> None:
-        if self._results is None:  # The worker started before an upgrade, and can't record steps.
-            claimed["capabilities"] = [name for name in claimed.get("capabilities", ()) if name != "steps"]
-
         # The worker enforces the lease deadline.
         task = Task(claimed, math.inf, self, self._functions.client)
         task.reporting.deliver = self._deliver_failure
@@ -224,7 +220,7 @@ class ChildRunner(SlotLender):
         self._item = item.decode()
 
     def record(self, task: Task, item: bytes) -> dict[str, Any]:
-        if self._results is None or os.getpid() != self._process:
+        if os.getpid() != self._process:
             return {"ok": False, "error": {"code": "invalid", "message": "a forked process cannot call steps"}}
 
         with self._record_lock, suppress(EOFError, OSError):
@@ -237,14 +233,14 @@ class ChildRunner(SlotLender):
         return LEASE_ENDED
 
     def lend(self, task: Task) -> LoanAnswer:
-        return self._request_loan(messages.LendSlot(task.lease)) if self._can_lend else "unsupported"
+        return self._request_loan(messages.LendSlot(task.lease))
 
     def reclaim(self, task: Task) -> LoanAnswer:
         return self._request_loan(messages.ReclaimSlot(task.lease))
 
     def _request_loan(self, request: messages.LendSlot | messages.ReclaimSlot) -> LoanAnswer:
         # The worker responds immediately, but a `record` call can occupy the channel for a whole outage.
-        if self._results is None or os.getpid() != self._process or not self._record_lock.acquire(blocking=False):
+        if os.getpid() != self._process or not self._record_lock.acquire(blocking=False):
             return "later"
 
         try:
@@ -353,8 +349,7 @@ class ChildRunner(SlotLender):
         """In a process that a function forked, restores SIGTERM and closes the channel so that the worker doesn't wait for it."""
         signal.signal(signal.SIGTERM, signal.SIG_DFL)
         self._channel.close()
-        if self._results is not None:
-            self._results.close()
+        self._results.close()
 
 
 def flush_output() -> None:
@@ -370,7 +365,7 @@ def _event_loop() -> ModuleType | None:
     return sys.modules.get("raftq.worker.event_loop")
 
 
-def serve(channel: Channel, results: Channel | None, client: Client) -> None:
+def serve(channel: Channel, results: Channel, client: Client) -> None:
     """Runs functions inside the lifespan hooks."""
     functions = client.functions
     configuration = {
@@ -435,7 +430,7 @@ def main() -> None:
     """The entry point: `python -m raftq.functions.prefork.child FD MODULE...`."""
     number, *modules = sys.argv[1:]
     channel = Channel(inherited_socket(number))
-    results = Channel(inherited_socket(os.environ.pop(RESULTS_VARIABLE))) if RESULTS_VARIABLE in os.environ else None
+    results = Channel(inherited_socket(os.environ.pop(RESULTS_VARIABLE)))
     become_subreaper()
     client = load_application(channel, modules)
     if client is not None:

@@ -130,7 +130,7 @@ class Dispatcher:
 
     def _begin(self, task: Task) -> None:
         # Only a stopping worker gets here without an idle child.
-        if self._worker.returns_unstarted_tasks or not self._pool.idle or task.is_canceled or task.is_lost:
+        if self._worker.stopping or not self._pool.idle or task.is_canceled or task.is_lost:
             return task.requeue("unstarted")
 
         limit_s = self._pool.limit_s(task)

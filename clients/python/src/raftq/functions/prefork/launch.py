@@ -13,15 +13,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from ...worker.gpus import restricted_environment
 from . import messages, watchdog
-from .channel import LENDS_VARIABLE, RESULTS_VARIABLE
+from .channel import RESULTS_VARIABLE
 
 if TYPE_CHECKING:
     from .pool import ChildProcess
 
 # The preloading process runs no jobs, so it responds immediately unless it is frozen.
 RESPONSE_S = 30.0
-# Releases know the programs by this path, and the package can be downgraded under a running worker.
-_PROGRAM_PACKAGE = "raftq.worker.prefork"
 
 
 class Process(Protocol):
@@ -45,8 +43,8 @@ class SpawnedProcess:
     def __init__(self, program: str, modules: list[str], gpus: list[str] | None, channel: int, results: int) -> None:
         """`program` is a module of this package. With `gpus`, the process sees only those devices."""
         inherited = os.environ if gpus is None else restricted_environment(gpus)
-        environment = {**inherited, RESULTS_VARIABLE: str(results), LENDS_VARIABLE: "1"}
-        command = [sys.executable, "-m", f"{_PROGRAM_PACKAGE}.{program}", str(channel), *modules]
+        environment = {**inherited, RESULTS_VARIABLE: str(results)}
+        command = [sys.executable, "-m", f"{__package__}.{program}", str(channel), *modules]
         # A separate session prevents Ctrl-C from reaching the child.
         self._process = subprocess.Popen(
             command, pass_fds=[channel, results], stdin=subprocess.DEVNULL, env=environment, start_new_session=True

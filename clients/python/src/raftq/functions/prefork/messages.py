@@ -1,8 +1,7 @@
 """The messages between a worker and its child processes.
 
 On a channel, a message is a JSON array of its tag and its fields. After an upgrade of the package, a running worker starts
-children of the new version, so tags and fields never change, and a new fact needs a new message. Defaults stand in for
-the fields that older workers omit.
+children of the new version, so tags and fields never change, and a new fact needs a new message.
 
 A message about a task names its lease, because a thread of an earlier function can still send messages.
 """

@@ -7,5 +7,5 @@
 
 `receipt` has what those calls report about the handler, and `pending_work` tells whether the handler is idle. `_catch_up` finds
 the step that receives the cause of a final run.
-`rules` has what `state` shares with `legacy`, the path for older clusters. These modules are imported only when a job uses steps.
+`rules` checks each call of a step, and `state` builds on it. These modules are imported only when a job uses steps.
 """

@@ -77,7 +77,6 @@ class Branches:
 def enter_race(run: RunRules, branches: Mapping[Any, Branch]) -> list[Step]:
     if not branches or not all(isinstance(branch, Branch) for branch in branches.values()):
         run.reject("race", 'expected at least one branch, each such as `task.branch.sleep("limit", 60)`')
-    run.require_outcomes(next(iter(branches.values())).name, "a race")
     return [branch.enter(run) for branch in branches.values()]
 
 

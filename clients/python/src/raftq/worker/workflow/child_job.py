@@ -23,6 +23,6 @@ class ChildJob(ABC, Generic[T]):
     def rebuild(self, data: Any, is_typed: bool) -> T:
         """Converts the JSON form of the job's result."""
 
-    def _continuation_spec(self, task: Task, *, inherits: bool) -> Mapping[str, Any]:
-        """Returns the spec with which `task` continues. `inherits` says whether the cluster fills in the task's options."""
+    def _continuation_spec(self, task: Task) -> Mapping[str, Any]:
+        """Returns the spec with which `task` continues."""
         return self.spec

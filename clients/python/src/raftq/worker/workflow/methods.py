@@ -34,7 +34,7 @@ T = TypeVar("T")
 
 _first_step = threading.Lock()
 _BRANCHES = Branches()
-#: The link of a task that has no worker, as in test mode.
+#: The link of a task that has no worker, as in inline mode.
 _NO_WORKER = WorkerLink()
 
 
@@ -335,11 +335,6 @@ async def _call_async(run: RunRules, branch: Branch) -> Any:
 
 
 def _new_run(task: Task, client: WorkerClient) -> RunRules:
-    # These modules import the task's module.
-    if task.job.get("step_outcomes"):
-        from .state import RunState  # noqa: PLC0415
+    from .state import RunState  # noqa: PLC0415  That module imports the task's module.
 
-        return RunState(task, client)
-    from .legacy.run import WorkflowRun  # noqa: PLC0415
-
-    return WorkflowRun(task, client)
+    return RunState(task, client)

@@ -183,13 +183,12 @@ class Outbox:
         if run.task.compensate_on_cancel:
             fields["compensate_on_cancel"] = True
 
-        if run.task.has_receipts:
-            withdrawn = run.receipt.withdraw_for(steps)
-            for name in withdrawn:
-                run.history.withdraw(name)
-                run.position.give_up(name)
-            compensations = [step.name for step in steps if step.type != "run" and step.options.compensation]
-            fields["receipt"] = receipt(withdrawn=withdrawn, compensations=compensations)
+        withdrawn = run.receipt.withdraw_for(steps)
+        for name in withdrawn:
+            run.history.withdraw(name)
+            run.position.give_up(name)
+        compensations = [step.name for step in steps if step.type != "run" and step.options.compensation]
+        fields["receipt"] = receipt(withdrawn=withdrawn, compensations=compensations)
         return fields
 
     def _send(self, steps: list[Step], running: list[Step], fields: Fields) -> None:

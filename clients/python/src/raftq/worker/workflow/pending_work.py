@@ -19,12 +19,9 @@ if TYPE_CHECKING:
     from .rules import RunRules
     from .step import Step
 
-# How often a run on an older cluster checks whether its pending work has ended.
-RECHECK_S = 0.05
-
 #: The handler whose code is running, which asyncio tasks and timers inherit.
 current_scope: ContextVar[HandlerScope | None] = ContextVar("scope", default=None)
-#: The step whose code is running. In test mode, that code can run other jobs, so the variable also identifies the run.
+#: The step whose code is running. The variable also identifies the run, because a thread can outlive its job.
 current_step: ContextVar[tuple[RunRules, Step] | None] = ContextVar("step", default=None)
 
 #: The functions for which each thread has called steps. The threads of a shared pool are older than most of their handlers.

@@ -1,4 +1,4 @@
-"""The rules for one run of a workflow that hold on every cluster.
+"""The rules for one run of a workflow.
 
 A step that ends the run stores the job's outcome in `ending` and raises `Suspended`. The task reports that outcome after the
 handler has unwound, whatever the handler does in the meantime.
@@ -106,10 +106,6 @@ class RunRules(ABC):
         """Whether `load` would send requests."""
 
     @abstractmethod
-    def require_outcomes(self, name: object, feature: str) -> None:
-        """Rejects a feature that needs the capability `step_outcomes`, if the run lacks it."""
-
-    @abstractmethod
     def suspension(self) -> str:
         """Returns the members of the `suspend` call."""
 
@@ -126,9 +122,6 @@ class RunRules(ABC):
 
     def enter_run_step(self, name: str, function: Callable[..., Any], code: Callable[[], Any], options: StepOptions) -> Step:
         step = self._enter(name, "run")
-        if options.timeout_s is not None or options.retries is not None:
-            self.require_outcomes(name, "a step's own time limit or retries")
-
         values = self.client.functions.result_codec(function)
         step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
         step.encode_result = values.encode_result
@@ -150,7 +143,7 @@ class RunRules(ABC):
 
         child_specs = (child.spec if isinstance(child, ChildJob) else child for child in children)
         specs = self.client._hooks.apply_all(child_specs)  # noqa: SLF001
-        return self._prepare_wait(step, lambda: {"jobs": [self.task._serialize_child(spec) for spec in specs]})  # noqa: SLF001
+        return self._prepare_wait(step, lambda: {"jobs": [serialize_spec(spec) for spec in specs]})
 
     def sleep(self, name: str, duration: Any) -> Step:
         step = self._prepare_wait(self._enter(name, "sleep"), lambda: {"ms": _ms(duration)})
@@ -166,9 +159,6 @@ class RunRules(ABC):
 
     def with_options(self, wait: Step, options: StepOptions) -> Step:
         if options.compensation:
-            if not (self.task.claimed.get("replay") or {}).get("compensations"):
-                hint = "upgrade all nodes to raftq 0.15.0, or test with raftq.testing.Node"
-                self.reject(wait.name, f"a wait as a compensation requires feature level 15; {hint}")
             wait.options = StepOptions(compensation=True)
         return wait
 
@@ -193,12 +183,13 @@ class RunRules(ABC):
             self.task.tell(name, text)
         self._held_updates.clear()
 
-    def review_outcome(self, *, is_success: bool) -> None:  # noqa: B027
+    @abstractmethod
+    def review_outcome(self, *, is_success: bool) -> None:
         """Replaces the handler's outcome if the handler has had no chance to compensate."""
 
+    @abstractmethod
     def receipt_for(self, outcome: str) -> Fields:
         """Returns the receipt for a `finish` call."""
-        return {}
 
     def result_of(self, step: Step) -> Any:
         """Returns the result of a step that has an outcome, or raises its error."""
@@ -211,7 +202,7 @@ class RunRules(ABC):
 
         if record["status"] != "success":
             self.failed_steps.append(step.name)
-            raise step.failure() from step.cause
+            raise step.failure() from None
 
         try:
             if step.type == "children":
@@ -375,10 +366,6 @@ class RunRules(ABC):
             self.reject(name, f"it is inside step {outer.name!r}; call steps only from the handler")
         if self.is_over:
             raise Suspended
-        if "steps" not in self.task.claimed.get("capabilities", ()):
-            self.reject(name, "workflows require feature level 12; upgrade all nodes of the cluster, and restart this worker")
-        if self.task.compensate_on_cancel:
-            self.require_outcomes(name, "compensate_on_cancel")
 
         if not _is_valid_name(name):
             self.reject(name, f"expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters")
@@ -410,15 +397,12 @@ class RunRules(ABC):
         if (outer := self._enclosing_step()) is not None:
             outer.has_nested_step = True
             raise ValueError(f"the call is inside step {outer.name!r}; continue only from the handler")
-        if not self.task.has_receipts:
-            raise ValueError("that requires feature level 14; upgrade all nodes to raftq 0.14.0, or test with raftq.testing.Node")
         if not isinstance(job, (ChildJob, Mapping)):
             raise TypeError("expected a call such as `count.with_args(total)`, or a job spec")
 
-        inherits = bool(self.task.claimed["replay"].get("inherits"))
-        spec = job._continuation_spec(self.task, inherits=inherits) if isinstance(job, ChildJob) else job  # noqa: SLF001
+        spec = job._continuation_spec(self.task) if isinstance(job, ChildJob) else job  # noqa: SLF001
         # What a hook adds to the metadata would otherwise replace the submitter's.
-        if inherits and spec.get("meta") is None and self.task.job.get("meta"):
+        if spec.get("meta") is None and self.task.job.get("meta"):
             spec = {**spec, "meta": self.task.job["meta"]}
 
         # The copy keeps the handler's cleanup code from changing the arguments.
@@ -426,7 +410,8 @@ class RunRules(ABC):
         self._prepare_continuation()
         return fields
 
-    def _prepare_continuation(self) -> None:  # noqa: B027
+    @abstractmethod
+    def _prepare_continuation(self) -> None:
         """Warns of the work that a continuation stops. Raises `ValueError` if it would lose a signal."""
 
     def _check_unchanged(self, record: Fields, step_type: StepType, children: int | None) -> None:

@@ -78,4 +78,4 @@ class RunSlot:
         """Whether the cluster can resume the job in time for its pending work to finish before any wait times out."""
         deadlines_ms = [(step.record or {}).get("until") or math.inf for step in self._run.open_waits]
         left_s = min(deadlines_ms, default=math.inf) / 1000 - time.time()
-        return self._run.task.has_receipts and left_s > 2 * self._link.pending_work_s
+        return left_s > 2 * self._link.pending_work_s

@@ -311,9 +311,6 @@ class RunState(RunRules):
             self.emitted.on_loaded(self.history)
             self._is_loaded = True
 
-    def require_outcomes(self, name: object, feature: str) -> None:
-        """Does nothing, because this path has every feature."""
-
     def suspension(self) -> str:
         with self.changed:
             return self.outbox.suspension()

@@ -17,8 +17,6 @@ StepType = Literal["run", "children", "sleep", "signal"]
 #: Rebuilds a result from its JSON form, given whether the result is marked as typed.
 Rebuild = Callable[[Any, bool], Any]
 
-#: The first `order` of the steps that this run records, which follow all stored steps.
-NEW_ORDER = 1 << 64
 # The server's limit for the children of one lease call, and a size at which a call leaves room for other jobs' calls.
 CHILDREN_PER_CALL = 10_000
 BYTES_PER_CALL = 4 << 20
@@ -46,9 +44,8 @@ class Step:
         #: Converts the stored result. A `children` step has one function per child.
 
         self.rebuild: Sequence[Rebuild] = ()
-        #: The record that a `run` step has once it has committed, and the exception that failed the step in this run.
+        #: The record that a `run` step has once it has committed.
         self.outcome: Fields = {}
-        self.cause: BaseException | None = None
         #: Whether the step's code is running, and whether that code has called another step.
 
         self.is_running = False

@@ -80,7 +80,7 @@ class Suspender:
                 return
             self._other_threads.clear()
             run.resumes = True
-            if not (run.outbox.has_suspension and run.task.has_receipts):
+            if not run.outbox.has_suspension:
                 return
             item = run.task.item(encode_call("suspend", [], {"resume": True, "receipt": run.receipt.fields()}))
 

@@ -1,4 +1,4 @@
-"""Functions without a cluster: immediate execution, recording and middleware."""
+"""Calls of functions: retries, middleware, keys, chains and decorators."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from contextlib import suppress
 from typing import Any
 
 import pytest
+from conftest import until
 
 import raftq
+from raftq.testing import Node
 
 DAY = datetime.date(2026, 1, 2)
 
@@ -19,11 +21,11 @@ DAY = datetime.date(2026, 1, 2)
 @pytest.fixture
 def client() -> raftq.Client:
     """A client whose address has no server."""
-    return raftq.Client("127.0.0.1:1", encode=str, timeout=0.1)
+    return raftq.Client("127.0.0.1:1", encode=str)
 
 
-def test_functions_run_during_submission(client: raftq.Client) -> None:
-    @client.task(retries=2)
+def test_retried_function_keeps_checkpoint_and_log(client: raftq.Client, node: Node) -> None:
+    @client.task(retries=2, backoff={"base_ms": 1})
     def third(value: Any) -> Any:
         task = raftq.current_task()
         task.log(f"attempt {task.attempt}")
@@ -37,41 +39,16 @@ def test_functions_run_during_submission(client: raftq.Client) -> None:
         pending = await third.adelay(value)
         return await pending.aget()
 
-    with client.testing() as jobs:
-        assert outer.delay((1, DAY)).get() == [[1, "2026-01-02"], 3], "arguments pass through JSON"
-        assert [job.status for job in jobs] == ["success", "success"]
-        assert [line["text"] for line in jobs[1].log()] == ["attempt 1", "attempt 2", "attempt 3"]
+    with node.worker(client):
+        assert outer.delay((1, DAY)).get(60) == [[1, "2026-01-02"], 3], "arguments pass through JSON"
+        assert [line["text"] for line in client.job(2).log()] == ["attempt 1", "attempt 2", "attempt 3"]
         failed = third.using(retries=0).delay(1)
-        assert failed.ready()
         with pytest.raises(raftq.JobFailed, match="ConnectionError"):
-            failed.get()
-    with pytest.raises(raftq.Unreachable):
-        outer.delay(1)
+            failed.get(60)
+        assert failed.ready()
 
 
-def test_calls_without_run_are_only_recorded(client: raftq.Client) -> None:
-    @client.task(queue="mail")
-    def send(to: list[str]) -> None: ...
-
-    to = ["ann"]
-    with client.testing(run=False) as jobs:
-        specs = [send.using(delay_ms=datetime.timedelta(minutes=1)).spec(to)]
-        to[0] = "bob"
-        specs.append(send.spec(to))
-        client.submit_all(specs)
-        pending = send.delay(["cid"])
-
-        with pytest.raises(RuntimeError, match="nothing runs it in this test"):
-            pending.get()
-        with pytest.raises(NotImplementedError, match="needs a cluster"):
-            client.queues()
-
-    assert [job.fields["args"]["args"] for job in jobs] == [[["ann"]], [["bob"]], [["cid"]]]
-    assert jobs[0].fields["queue"] == "mail"
-    assert jobs[0].fields["delay_ms"] == 60_000
-
-
-def test_middleware_wraps_each_function(client: raftq.Client) -> None:
+def test_middleware_wraps_each_function(client: raftq.Client, node: Node) -> None:
     events: list[Any] = []
 
     @client.around
@@ -85,19 +62,20 @@ def test_middleware_wraps_each_function(client: raftq.Client) -> None:
         except KeyError as error:
             raise raftq.Fail("key", error, retryable=False) from error
 
-    @client.task("f", retries=1)
+    @client.task("f", retries=1, backoff={"base_ms": 1})
     def function(error: str) -> str:
         if error:
             raise {"key": KeyError, "connection": ConnectionError}[error](error)
         return "well"
 
-    with client.testing() as jobs:
-        assert function.delay("").get() == "well"
+    with node.worker(client):
+        assert function.delay("").get(60) == "well"
         with pytest.raises(raftq.JobFailed) as raised:
-            function.delay("key").get()
+            function.delay("key").get(60)
         assert raised.value.reason == "key"
         with pytest.raises(raftq.JobFailed, match="ConnectionError"):
-            function.delay("connection").get()
+            function.delay("connection").get(60)
+        jobs = [job.refresh() for job in client.jobs()]
     assert events == ["f", "well", "f", "f", ("connection",), "f", ("connection",)]
     assert [job.fields["ops"][0]["attempts"] for job in jobs] == [1, 1, 2]
 
@@ -130,14 +108,15 @@ def test_waiting_for_a_result_blocks_no_event_loop(client: raftq.Client) -> None
         assert asyncio.run(main()) == [1, 1, 1]
 
 
-def test_retry_on_retries_only_listed_errors(client: raftq.Client) -> None:
-    @client.task(retries=2, retry_on=(ConnectionError, TimeoutError))
+def test_retry_on_retries_only_listed_errors(client: raftq.Client, node: Node) -> None:
+    @client.task(retries=2, backoff={"base_ms": 1}, retry_on=(ConnectionError, TimeoutError))
     def function(number: int) -> None:
         raise [ConnectionResetError, KeyError, SystemExit, type("Panic", (BaseException,), {})][number]
 
-    with client.testing() as jobs:
-        for number in range(4):
-            function.delay(number)
+    with node.worker(client):
+        jobs = [function.delay(number).job for number in range(4)]
+        for job in jobs:
+            until(job, state="failed")
     assert [(job.fields["ops"][0]["attempts"], job.fields["fail_reason"]) for job in jobs] == [
         (3, "ConnectionResetError"),
         (1, "KeyError"),
@@ -152,40 +131,42 @@ def test_retry_on_retries_only_listed_errors(client: raftq.Client) -> None:
         function.using(retry_on=ConnectionError)
 
 
-def test_expired_call_does_not_run(client: raftq.Client) -> None:
+def test_expired_call_does_not_run(client: raftq.Client, node: Node) -> None:
     @client.task(retries=2, expire_ms=datetime.timedelta(hours=1))
     def function() -> str:
         return "ran"
 
-    with client.testing():
-        assert function.delay().get() == "ran"
-        late = function.using(expire_ms=-1000).delay()
+    with node.worker(client):
+        assert function.delay().get(60) == "ran"
+        late = function.using(queue="idle").delay()
+        node.advance(datetime.timedelta(hours=2))
         with pytest.raises(raftq.JobFailed) as raised:
-            late.get()
+            late.get(60)
     assert raised.value.reason == "expired"
-    assert late.job.fields["ops"][0]["attempts"] == 1
+    assert late.job.fields["ops"][0]["attempts"] == 0
 
 
-def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client) -> None:
+def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client, node: Node) -> None:
     @client.task(unique_call=True)
     def function(to: Any, text: str = "") -> None: ...
 
     @client.task(unique_call=True)
     def other(to: str, text: str = "") -> None: ...
 
-    with client.testing(run=False) as jobs:
+    with node.connect(client):
         assert function.delay("ann", text="x").id == function.delay(text="x", to="ann").id
         function.delay("ann")
         other.delay("ann", "x")
         assert function.delay({"name": "ann", "age": 3}).id == function.delay({"age": 3, "name": "ann"}).id
         client.chain(function.spec("ann"), other)
         client.chain(function.using(unique="own").spec("ann"), other)
+        jobs = [job.refresh() for job in client.jobs()]
     assert len(jobs) == 6
     assert jobs[-1].fields["unique"] == "own"
 
 
-def test_chain_passes_each_result_to_next_function(client: raftq.Client) -> None:
-    @client.task("fetch", queue="web", retries=1)
+def test_chain_passes_each_result_to_next_function(client: raftq.Client, node: Node) -> None:
+    @client.task("fetch", queue="web", retries=1, backoff={"base_ms": 1})
     def fetch(number: int) -> list[int]:
         if raftq.current_task().attempt == 1:
             raise ConnectionError
@@ -202,15 +183,16 @@ def test_chain_passes_each_result_to_next_function(client: raftq.Client) -> None
     @client.task("nothing")
     def nothing() -> None: ...
 
-    with client.testing() as jobs:
-        assert client.chain(fetch.spec(2), total, text).get() == "6 in all"
+    with node.worker(client):
+        assert client.chain(fetch.spec(2), total, text).get(60) == "6 in all"
         with pytest.raises(TypeError, match="too many positional arguments"):
             client.chain(fetch.spec(2), nothing)
+        jobs = list(client.jobs())
     assert jobs[0].fields["name"] == "fetch | total | text"
     assert jobs[0].fields["queue"] == "web"
 
 
-def test_chain_with_unencodable_result_fails() -> None:
+def test_chain_with_unencodable_result_fails(node: Node) -> None:
     client = raftq.Client("127.0.0.1:1")
 
     @client.task
@@ -221,12 +203,12 @@ def test_chain_with_unencodable_result_fails() -> None:
     def text(value: Any) -> str:
         return f"got {value}"
 
-    with client.testing() as jobs:
+    with node.worker(client):
         with pytest.raises(raftq.JobFailed, match="cannot pass this result to the next function"):
-            client.chain(day.spec(), text).get()
+            client.chain(day.spec(), text).get(60)
         with pytest.raises(raftq.ResultDiscarded):
-            day.delay().get()
-    assert jobs[0].fields["ops"][1]["attempts"] == 0
+            day.delay().get(60)
+        assert client.job(1).fields["ops"][1]["attempts"] == 0
 
 
 def test_chain_waits_for_workers_that_know_chains(client: raftq.Client) -> None:
@@ -266,15 +248,15 @@ def test_current_task_works_in_asyncio_threads(client: raftq.Client) -> None:
         assert function.delay().get() == 1
 
 
-def test_job_that_deletes_itself_is_not_found(client: raftq.Client) -> None:
+def test_job_that_deletes_itself_is_not_found(client: raftq.Client, node: Node) -> None:
     @client.task
     def function() -> int:
         return 1
 
-    with client.testing():
-        assert function.delay().get() == 1
+    with node.worker(client):
+        assert function.delay().get(60) == 1
         with pytest.raises(raftq.NotFound):
-            function.using(remove=True).delay().get()
+            function.using(remove=True).delay().get(60)
 
 
 def test_timestamps_and_durations_are_not_interchangeable(client: raftq.Client) -> None:
