@@ -3,10 +3,7 @@
 /** @returns {Route} */
 export function currentRoute() {
   const [, path, query] = /^#?\/?([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
-  const params = new URLSearchParams(query);
-  // Released versions linked to the charts of a day with this parameter.
-  if (params.get("range") === "day") params.set("ended", "day");
-  return { path: path.split("/").map(decodeSegment), query: params };
+  return { path: path.split("/").map(decodeSegment), query: new URLSearchParams(query) };
 }
 
 /**

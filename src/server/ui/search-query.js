@@ -60,13 +60,13 @@ export function selectionOf(query) {
 }
 
 /**
- * Returns the URL's `state`, or its list of API statuses. Links from released versions name a state in `status`.
+ * Returns the URL's `state`, or its list of API statuses.
  * @param {URLSearchParams} query
  * @returns {JobSelection}
  */
 export function stateSelectionOf(query) {
   const [state, status] = [query.get("state"), query.get("status")];
-  const named = STATES.find((name) => [name, toneOf(name)].includes(state ?? status ?? "")) ?? state;
+  const named = STATES.find((name) => [name, toneOf(name)].includes(state ?? "")) ?? state;
   if (named) return { state: named };
   return status ? { status } : {};
 }

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, path::Path, process::Command, time::Duration};
 use serde_json::json;
 
 use crate::harness::{
-    BINARY, Cluster, RELEASE_0_14, SETTLE, SmallDisk, eventually, raftq, raftq_ok, released_program,
+    BINARY, Cluster, LATEST_RELEASE, SETTLE, SmallDisk, eventually, raftq, raftq_ok, released_program,
     response_table_bytes, skip_outside_scripts, table_bytes, within,
 };
 
@@ -208,7 +208,7 @@ fn upgrade_on_full_disk_frees_space_or_says_how_much_it_needs() {
     if skip_outside_scripts() {
         return;
     }
-    let Some(release) = released_program(RELEASE_0_14).filter(|_| SmallDisk::is_supported()) else { return };
+    let Some(release) = released_program(LATEST_RELEASE).filter(|_| SmallDisk::is_supported()) else { return };
     let mut site = Site::start(STANDARD, &release);
     site.fill();
     site.delete_down_to(site.jobs() * 3 / 4);

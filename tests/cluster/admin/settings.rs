@@ -1,5 +1,11 @@
 //! Tests of how the replicated settings interact with the nodes' configuration.
 
+use std::fs;
+
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
 use serde_json::json;
 
 use crate::harness::{Call, Cluster, Process, SETTLE, eventually};
@@ -37,18 +43,20 @@ fn longer_election_timeout_raises_pool_timeout() {
 }
 
 #[test]
-fn feature_above_pinned_level_is_rejected_with_the_pin() {
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "10"]);
-    cluster.wait_ready(cluster.node(1));
-    eventually("the level is reached", SETTLE, || {
-        (cluster.status(cluster.node(1))["feature_level"] == 10).then_some(())
-    });
+fn pin_below_level_15_is_rejected_on_reload_and_at_startup() {
+    let cluster = Cluster::of_one();
+    let node = cluster.node(1);
+    let file = node.config_path();
+    let settings = fs::read_to_string(&file).expect("the node has a file");
+    fs::write(&file, format!("feature_level_max = 14\n{settings}")).unwrap();
+    let message = format!("cannot pin the feature level at 14 (feature_level_max in {})", file.display());
 
-    let socket = format!("unix:{}", cluster.node(1).data_dir().join("admin.sock").display());
-    for command in [&["submit", "--gpus", "1", "--", "true"][..], &["token", "create", "vault", "--role", "backup"]] {
-        let (_, stderr) = Process::stderr(&cluster, &[&["--server", &socket, "--timeout", "3s"], command].concat());
-        assert!(stderr.contains("pinned at 10; remove feature_level_max from node 1"), "{stderr}");
-        assert!(!stderr.contains("run this version"), "{stderr}");
-    }
+    kill(Pid::from_raw(node.pid().expect("it runs") as i32), Signal::SIGHUP).expect("it runs");
+    eventually("the reload fails", SETTLE, || node.log().contains(&message).then_some(()));
+    assert_eq!(cluster.status(node)["feature_level_hold"], json!(null));
+
+    node.terminate(SETTLE);
+    node.start();
+    assert_eq!(node.wait_exit(SETTLE).code(), Some(2));
+    assert!(node.log().lines().next_back().is_some_and(|line| line.contains(&message)), "{}", node.log());
 }

@@ -1,18 +1,11 @@
 //! Tests of catching up by snapshot on a small disk.
 
-use std::{
-    fs,
-    path::Path,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Duration};
 
 use serde_json::json;
 
-use crate::harness::{
-    BINARY, Call, Cluster, Node, Process, RELEASE_0_11, SETTLE, Session, SmallDisk, eventually, released_program, stays,
-};
+use crate::harness::{BINARY, Call, Cluster, Node, Process, SETTLE, Session, SmallDisk, eventually, stays};
 
-const THIS_VERSION: &str = BINARY;
 /// Their total size is just above the 64 MiB that the log retains.
 const JOBS: u64 = 80;
 const JOB_BYTES: u64 = 900_000;
@@ -24,10 +17,9 @@ const WATCH: Duration = Duration::from_secs(2);
 const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// Returns a cluster whose node 3 is stopped, needs a snapshot, and has a small disk.
-fn with_node_3_behind(others_run: &Path, node_3_runs: &Path) -> (Cluster, SmallDisk) {
+fn with_node_3_behind() -> (Cluster, SmallDisk) {
     let cluster = Cluster::builder().configure();
-    cluster.nodes.iter().for_each(|node| node.set_program(Some(others_run)));
-    let disk = SmallDisk::attach(cluster.node(3), node_3_runs);
+    let disk = SmallDisk::attach(cluster.node(3), BINARY.as_ref());
     cluster.start_all();
     cluster.settle();
     cluster.node(3).kill();
@@ -89,7 +81,7 @@ fn catch_up_on_small_disk_survives_shortage_and_crash() {
     if !SmallDisk::is_supported() {
         return;
     }
-    let (cluster, disk) = with_node_3_behind(THIS_VERSION.as_ref(), THIS_VERSION.as_ref());
+    let (cluster, disk) = with_node_3_behind();
     let node = cluster.node(3);
     disk.set_free(TOO_LITTLE);
     node.start();
@@ -132,7 +124,7 @@ fn catch_up_evicts_command_output_for_space() {
     }
     let cluster = Cluster::builder().pool_size(1).configure();
     let node = cluster.node(3);
-    let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
+    let disk = SmallDisk::attach(node, BINARY.as_ref());
     cluster.start_all();
     cluster.settle();
     // The leader's pool stores its output on the leader's disk.
@@ -157,7 +149,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
     let mut cluster = Cluster::of_one();
     cluster.configure_new_node(2);
     let node = cluster.node(2);
-    let disk = SmallDisk::attach(node, THIS_VERSION.as_ref());
+    let disk = SmallDisk::attach(node, BINARY.as_ref());
 
     let start = || {
         node.start_with(&[]);
@@ -192,37 +184,4 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
     wait_for_all_jobs(&cluster, node);
     let (code, stderr) = add();
     assert_eq!(code, Some(0), "{stderr}");
-}
-
-#[test]
-fn catch_up_from_released_leader_pauses_between_attempts() {
-    let Some(released) = released_program(RELEASE_0_11).filter(|_| SmallDisk::is_supported()) else { return };
-    let (cluster, disk) = with_node_3_behind(&released, THIS_VERSION.as_ref());
-    let node = cluster.node(3);
-    disk.set_free(TOO_LITTLE);
-    let began = Instant::now();
-    node.start();
-    wait_for_remark(&cluster, "node 3 cannot catch up: its disk ran out of space");
-    stays("the node runs", WATCH, || node.exited().is_none());
-    let attempts = node.log().matches("its disk ran out of space").count() as u64;
-    assert!(attempts <= 1 + began.elapsed().as_secs() / 5, "{attempts} attempts, although each pause lasts 5 s");
-
-    eventually("the unfinished store is removed", SETTLE, || (stores(&disk) == [1]).then_some(()));
-    disk.set_free(ENOUGH);
-    wait_for_all_jobs(&cluster, node);
-}
-
-#[test]
-fn catch_up_of_released_follower_waits_for_space_for_two_copies() {
-    let Some(released) = released_program(RELEASE_0_11).filter(|_| SmallDisk::is_supported()) else { return };
-    let (cluster, disk) = with_node_3_behind(THIS_VERSION.as_ref(), &released);
-    let node = cluster.node(3);
-
-    disk.set_free(ENOUGH);
-    node.start();
-    wait_for_remark(&cluster, "node 3 cannot catch up: a snapshot needs");
-    stays_up_without_a_transfer(node, &disk);
-
-    disk.set_free(ENOUGH + STATE_BYTES);
-    wait_for_all_jobs(&cluster, node);
 }

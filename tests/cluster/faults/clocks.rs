@@ -16,12 +16,6 @@ fn set_clocks(cluster: &Cluster, off_ms: i64) {
     cluster.heal();
 }
 
-fn wait_for_level_2(cluster: &Cluster) {
-    eventually("the newest rules are in force", SOON, || {
-        (cluster.status(cluster.leader())["feature_level"].as_u64() >= Some(2)).then_some(())
-    });
-}
-
 /// Waits for `more` additional scheduled runs, and returns the scheduled time of the latest run.
 fn last_slot(session: &Session, more: u64) -> u64 {
     let submitted = || session.get("/v1/schedules/tick").ok()["submitted"].as_u64().expect("a count");
@@ -34,7 +28,6 @@ fn last_slot(session: &Session, more: u64) -> u64 {
 fn schedule_after_clocks_were_a_day_ahead_continues() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
-    wait_for_level_2(&cluster);
     session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
     let right = last_slot(&session, 2);
 
@@ -52,7 +45,6 @@ fn schedule_after_clocks_were_a_day_ahead_continues() {
 fn schedule_after_clock_correction_repeats_no_run() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
-    wait_for_level_2(&cluster);
 
     set_clocks(&cluster, 12_000);
     session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
@@ -73,7 +65,6 @@ fn schedule_after_clock_correction_repeats_no_run() {
 fn timed_job_with_leader_clock_ahead_stays_delayed() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
-    wait_for_level_2(&cluster);
 
     let skewed = cluster.followers()[0];
     skewed.kill();

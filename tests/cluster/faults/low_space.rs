@@ -136,7 +136,7 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     let parent = session.submit(&json!({"shell": shell}));
     let later = session.submit_each(&vec![json!({"shell": "true", "delay_ms": 3_600_000}); 3]);
     session.submit(&session.task(1));
-    let workflow = session.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is queued");
+    let workflow = session.claim_with(json!({"start": true, "step_outcomes": true})).pop().expect("a job is queued");
     fill(&cluster, LOW, "low", || ());
 
     let record = |step: Value| json!({"items": [workflow.item("record", json!({"steps": [step]}))]});

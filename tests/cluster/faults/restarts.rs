@@ -7,8 +7,7 @@ use std::{
 };
 
 use crate::harness::{
-    Call, Cluster, LATEST_RELEASE, LATEST_RELEASE_LEVEL, Node, Process, RELEASE_0_11, SETTLE, Session, eventually,
-    released_program,
+    Call, Cluster, LATEST_RELEASE, LATEST_RELEASE_LEVEL, Node, Process, SETTLE, Session, eventually, released_program,
 };
 
 /// The log is written in blocks of this size. A record starts with `rqlg`, and the marker after it with `rqmk`.
@@ -127,23 +126,13 @@ fn start_with_torn_write_elects_a_leader_while_another_node_is_down() {
 
 #[test]
 fn rollback_after_kill_at_the_released_level_opens_the_log() {
-    alternate_with_release(LATEST_RELEASE, LATEST_RELEASE_LEVEL);
-}
-
-/// This release predates the journal's commit marker.
-#[test]
-fn rollback_after_kill_to_0_11_opens_the_log() {
-    alternate_with_release(RELEASE_0_11, 11);
-}
-
-fn alternate_with_release(release: &str, level: u32) {
-    let Some(released) = released_program(release) else { return };
+    let Some(released) = released_program(LATEST_RELEASE) else { return };
     let cluster = Cluster::builder().nodes(1).configure();
     let node = cluster.node(1);
     let session = Session::new(&cluster, "q");
     for (job, program) in (1..).zip([Some(&released), None, Some(&released), None]) {
         node.set_program(program.map(PathBuf::as_path));
-        node.start_with(&["--init-if-new", "--feature-level-max", &level.to_string()]);
+        node.start_with(&["--init-if-new", "--feature-level-max", &LATEST_RELEASE_LEVEL.to_string()]);
         cluster.settle();
         assert_eq!(session.submit(&session.task(1)), job);
         node.kill();

@@ -8,7 +8,7 @@ const JOBS: usize = 4_000;
 
 /// Claims all jobs of the session's queue.
 fn claim_all(session: &Session) -> Vec<Grant> {
-    let claim = || session.claim_with(json!({"start": true, "steps": true, "max": 1000, "lease_ms": 600_000}));
+    let claim = || session.claim_with(json!({"start": true, "step_outcomes": true, "max": 1000, "lease_ms": 600_000}));
     (0..JOBS / 1_000).flat_map(|_| claim()).collect()
 }
 
@@ -21,7 +21,6 @@ fn assert_all_ok(response: &Value) {
 #[test]
 fn one_result_reaches_thousands_of_workflows_through_a_failover() {
     let cluster = Cluster::start();
-    cluster.wait_for_newest_level();
     let parents = Session::new(&cluster, "parents");
     let children = Session::new(&cluster, "children");
     let ids = parents.submit_each(&vec![parents.task(1); JOBS]);

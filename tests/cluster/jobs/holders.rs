@@ -19,7 +19,6 @@ fn claim_any(session: &Session, ids: &[u64]) -> Vec<Value> {
 #[test]
 fn finish_with_remove_deletes_the_job_once_its_dependent_has_ended() {
     scenario(|session| {
-        session.cluster.wait_for_newest_level();
         let id = session.submit(&session.task(1));
         let next = session.submit(&session.task_with(1, json!({"depends": [[id, ["success"]]]})));
         let grant = session.take();
@@ -38,7 +37,6 @@ fn finish_with_remove_deletes_the_job_once_its_dependent_has_ended() {
 #[test]
 fn release_and_bury_set_the_priority_and_are_counted() {
     scenario(|session| {
-        session.cluster.wait_for_newest_level();
         let ids = session.submit_each(&vec![session.task(1); 2]);
 
         let grant = session.take();
@@ -65,7 +63,6 @@ fn release_and_bury_set_the_priority_and_are_counted() {
 #[test]
 fn claim_by_id_with_any_state_takes_unready_jobs() {
     scenario(|session| {
-        session.cluster.wait_for_newest_level();
         let ids = [
             session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000}))),
             session.submit(&session.task(1)),

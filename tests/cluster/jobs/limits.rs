@@ -47,7 +47,6 @@ fn claim_across_failover_respects_limit_groups() {
 #[test]
 fn finish_in_resource_group_updates_learned_requests() {
     scenario(|session| {
-        session.cluster.wait_for_newest_level();
         let first_group = format!("{}-g1", session.queue);
         let ten = format!("{}-g10", session.queue);
 

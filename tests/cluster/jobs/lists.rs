@@ -32,7 +32,6 @@ fn resubmit_list_runs_only_unsuccessful_jobs() {
 #[test]
 fn job_waits_for_the_earlier_jobs_of_a_group() {
     scenario(|session| {
-        session.cluster.wait_for_newest_level();
         let group = format!("night-{}", session.queue);
         let members = session.submit_each(&vec![session.task_with(1, json!({"groups": [group]})); 3]);
         let waits = ["submit", "-q", &session.queue, "-d", &format!("group:{group}"), "--kind", "task"];
@@ -40,7 +39,7 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
         let later = session.submit(&session.task_with(1, json!({"groups": [group]})));
 
         let job = session.job(id);
-        assert_eq!(job["held_by"], json!([format!("waits for earlier jobs of group {group}")]), "{job}");
+        assert_eq!(job["held_by"], json!([format!("waiting for group {group}")]), "{job}");
 
         session.succeed(&session.take(), json!(1));
         session.verb(members[1], "cancel", json!({}));

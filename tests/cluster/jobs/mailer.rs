@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftq_types::feature_level::FeatureLevel;
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Grant, SETTLE, Session, eventually};
+use crate::harness::{Cluster, Grant, Session, eventually};
 
 const QUEUE: &str = "mail";
 const TENANTS: usize = 10_000;
@@ -47,9 +46,6 @@ impl Tenant {
 fn mailer_with_failover_limits_every_tenant_and_starves_none() {
     let cluster = Cluster::builder().pool_size(0).start();
     let session = Session::new(&cluster, QUEUE);
-    eventually("the cluster has the newest feature level", SETTLE, || {
-        (cluster.status(cluster.leader())["feature_level"] == FeatureLevel::NEWEST.0).then_some(())
-    });
     session.put(&format!("/v1/queues/{QUEUE}"), &json!({"fair": true})).ok();
     let tenants: Vec<Tenant> = (0..TENANTS).map(Tenant::new).collect();
     let specs: Vec<Value> = tenants.iter().flat_map(Tenant::specs).collect();

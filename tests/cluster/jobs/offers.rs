@@ -112,7 +112,6 @@ fn retried_claim_receives_its_grant_from_the_next_leader() {
 
 /// Starts the first of two jobs that share the only slot of the limit group `db`.
 fn hold_limit_group(bulk: &Session) -> Grant {
-    bulk.cluster.wait_for_newest_level();
     bulk.submit_each(&vec![bulk.task_with(1, json!({"limits": ["db:1"]})); 2]);
     bulk.take()
 }

@@ -207,8 +207,6 @@ fn command_receives_results_of_previous_ops() {
 #[test]
 fn finish_with_child_jobs_submits_them() {
     let cluster = Cluster::of_one();
-    // At older feature levels, an invalid line does not reject the other lines.
-    cluster.wait_for_newest_level();
     let session = Session::new(&cluster, "children");
     let child = r#"{"queue": "children", "ops": [{"kind": "task"}]}"#;
     let invalid = r#"{"queue": "children", "ops": []}"#;

@@ -11,7 +11,6 @@ fn cluster_with_test_clock() -> Cluster {
     let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).start_with(&["--test-clock"]);
     cluster.settle();
-    cluster.wait_for_newest_level();
     cluster
 }
 

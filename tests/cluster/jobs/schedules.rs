@@ -123,10 +123,6 @@ fn schedule_commands_manage_full_lifecycle() {
 fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "reports");
-    eventually("the cluster has the newest feature level", SOON, || {
-        let status = cluster.status(cluster.leader());
-        (status["feature_level"] == status["feature_level_known"]).then_some(())
-    });
 
     let definition = json!({"every_ms": 1_000, "overlap": "allow", "spec": {"queue": "reports", "sleep": 0}});
     session.put("/v1/schedules/report", &definition).ok();

@@ -1,11 +1,11 @@
-//! Tests of the workflow routes: paging, failover, permissions and feature levels.
+//! Tests of the workflow routes: paging, failover and permissions.
 
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Cluster, Grant, HttpResponse, SETTLE, Session, bash, eventually, scenario,
+    Call, Cluster, Grant, HttpResponse, Session, bash, scenario,
     tokens::create_admin_token,
-    workflows::{claim_workflow, suspend_workflow},
+    workflows::{claim_with_outcomes, suspend_workflow},
 };
 
 fn items(page: &Value, list: &str) -> Vec<Value> {
@@ -19,7 +19,11 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
     let children = Session::new(&cluster, "children");
     let parent = parents.submit(&parents.task(1));
     let jobs = vec![children.task(1); 10_000];
-    suspend_workflow(&parents, &claim_workflow(&parents), &json!([{"name": "all", "type": "children", "jobs": jobs}]));
+    suspend_workflow(
+        &parents,
+        &claim_with_outcomes(&parents),
+        &json!([{"name": "all", "type": "children", "jobs": jobs}]),
+    );
     let last = parent + 10_000;
     for _ in 0..10 {
         let finish = |grant: &Grant| {
@@ -33,7 +37,7 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
         children.post("/v1/leases", &json!({"items": calls})).ok();
     }
 
-    let grant = claim_workflow(&parents);
+    let grant = claim_with_outcomes(&parents);
     let mut pages = vec![grant.raw["job"]["steps"].clone()];
     while let Some(after) = pages.last().and_then(|page| page["next"].as_str()) {
         let path = format!("/v1/jobs/{parent}/replay?lease={}&after={after}", grant.lease);
@@ -54,7 +58,7 @@ fn replay_with_ten_thousand_children_takes_at_most_twenty_requests() {
 fn promise_13_steps_and_waits_survive_a_leader_kill() {
     scenario(|session| {
         let parent = session.submit(&session.task(1));
-        let grant = claim_workflow(session);
+        let grant = claim_with_outcomes(session);
         session.lease_ok(grant.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
 
         let waits = json!([
@@ -71,7 +75,7 @@ fn promise_13_steps_and_waits_survive_a_leader_kill() {
         assert!(session.claim().is_none(), "the child was submitted once, and this worker cannot replay steps");
         session.post(&format!("/v1/jobs/{parent}/signals"), &json!({"name": "approval", "value": true})).ok();
 
-        let replay = &claim_workflow(session).raw["job"]["steps"];
+        let replay = &claim_with_outcomes(session).raw["job"]["steps"];
         let results = [&replay["steps"][0], &replay["children"][0], &replay["steps"][2]].map(|entry| &entry["result"]);
         assert_eq!(results, [&json!(1), &json!("shipped"), &json!(true)], "{replay}");
     });
@@ -86,13 +90,13 @@ fn promise_05_drain_accepts_only_the_children_of_steps() {
 
     suspend_workflow(
         &session,
-        &claim_workflow(&session),
+        &claim_with_outcomes(&session),
         &json!([{"name": "ship", "type": "children", "jobs": [session.task(1)]}]),
     );
     session.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
 
     session.succeed(&session.take(), json!(1));
-    assert_eq!(claim_workflow(&session).job, parent);
+    assert_eq!(claim_with_outcomes(&session).job, parent);
 }
 
 /// A user of a cluster that requires tokens.
@@ -121,7 +125,7 @@ impl<'a> User<'a> {
 
     #[track_caller]
     fn take(&self, id: u64) -> Grant {
-        let claim = json!({"worker": {"id": "tester"}, "ids": [id], "start": true, "steps": true});
+        let claim = json!({"worker": {"id": "tester"}, "ids": [id], "start": true, "step_outcomes": true});
         Grant::read(&self.call(Call::post("/v1/claim", &claim)).ok()["jobs"][0])
     }
 
@@ -225,24 +229,4 @@ fn workflow_of_another_user_rejects_signals_and_hides_jobs() {
     signal(&reader).assert_error(403, "forbidden");
     signal(&worker).assert_error(403, "forbidden");
     assert_eq!(signal(&ann).ok()["changed"], true);
-}
-
-#[test]
-fn workflow_requests_below_level_12_are_rejected() {
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "11"]);
-    cluster.settle();
-    eventually("level 11 is active", SETTLE, || (cluster.status(cluster.node(1))["feature_level"] == 11).then_some(()));
-    let session = Session::new(&cluster, "q");
-
-    assert_eq!(session.post("/v1/claim", &session.claim_body(json!({}))).ok()["capabilities"]["steps"], false);
-
-    let id = session.submit(&session.task(1));
-    let record = session.take().item("record", json!({"steps": [{"name": "pay", "type": "run"}]}));
-    for (path, body) in [
-        ("/v1/leases".to_owned(), json!({"items": [record]})),
-        (format!("/v1/jobs/{id}/signals"), json!({"name": "go"})),
-    ] {
-        session.post(&path, &body).assert_error(429, "busy");
-    }
 }

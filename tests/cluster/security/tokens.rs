@@ -121,29 +121,6 @@ fn write_through_follower_with_any_client_leaks_no_secret() {
 }
 
 #[test]
-fn transfer_through_admin_socket_of_follower_at_level_13_names_the_leader() {
-    let cluster = Cluster::builder().configure();
-    (1..=3).for_each(|id| cluster.node(id).start_with(&["--init-if-new", "--feature-level-max", "13"]));
-    let ops = create_admin_token(&cluster, cluster.leader());
-    let leader = cluster.leader();
-    let follower = cluster.followers()[0];
-    assert_eq!(with_token(&cluster, &ops, &["auth", "require", "--same-user"]).0, Some(0));
-    let requires_tokens = || cluster.client_of(follower).get("/v1/stats").status == 401;
-    eventually("the follower requires tokens", SETTLE, || requires_tokens().then_some(()));
-    let transfer = |node: &Node| {
-        let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
-        Process::stderr(&cluster, &["--server", &socket, "cluster", "transfer"])
-    };
-
-    let (code, error) = transfer(follower);
-    assert_eq!(code, Some(4), "{error}");
-    assert!(error.contains(&format!("use the admin socket of node {}", leader.id)), "{error}");
-
-    let (code, error) = transfer(leader);
-    assert_eq!(code, Some(0), "{error}");
-}
-
-#[test]
 fn partitioned_node_uses_last_known_tokens() {
     let cluster = Cluster::builder().wired().start();
     let leader = cluster.leader();

@@ -35,7 +35,7 @@ def test_tabs_mixed_jobs_show_server_counts_without_scanning(page: Page, node: N
     page.see_none(".tabs .count")
 
     # Links from released versions name the state in `status`.
-    page.open("jobs?status=on-hold&queue=idle")
+    page.open("jobs?state=on-hold&queue=idle")
     page.see(".tabs [aria-current]", "On hold")
     page.see_all(".tabs .count", ["1", "1", *"0000000"])
 

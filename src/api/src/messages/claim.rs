@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{self, Claim, ClaimTarget},
-    feature_level::FeatureLevel,
     ids::{JobId, LeaseId, WallMs},
     limits,
     refusal::Refusal,
@@ -80,8 +79,6 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub free: Option<FreeSpec>,
     /// The named resources that are available now.
-    ///
-    /// Older nodes reject this field and `largest_first`.
     #[serde(default, skip_serializing_if = "NamedResources::is_empty")]
     pub named_resources: NamedResources,
     /// Prefers jobs that use a large part of `free` over jobs that are earlier in the queue.
@@ -92,12 +89,11 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "is_zero", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = 0)))]
     pub prefetch: u32,
-    /// Also claims jobs that have steps, which the worker must replay. Requires the capability `steps`.
+    /// Adds nothing to `step_outcomes`, and is rejected without it.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub steps: bool,
-    /// Like `steps`, for a worker that also supports abandoned steps, final runs and versions of the history. Requires
-    /// the capability `step_outcomes`.
+    /// Also claims jobs that have steps, which the worker must replay according to the workflow protocol.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub step_outcomes: bool,
@@ -285,7 +281,7 @@ super::messages! {
         /// The lease duration, counted from when the claim was sent, plus `waited_ms`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         pub lease_ms: Option<u64>,
-        /// Whether the job counts as started. Absent if false, and on older nodes.
+        /// Whether the job counts as started. Absent if false.
         #[serde(default, skip_serializing_if = "is_false")]
         pub started: bool,
         /// Why the job was not granted.
@@ -331,25 +327,21 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Returns what every member supports at this feature level.
-    #[doc(hidden)]
-    pub fn at(level: FeatureLevel) -> Self {
-        let rules = level.rules();
-        Self {
-            prefetch: rules.worker_prefetch,
-            attempt_facts: rules.attempt_facts,
-            offers: rules.offers,
-            stop_requests: rules.recalls,
-            release_causes: rules.release_causes,
-            instances: rules.instances,
-            steps: rules.workflows,
-            devices: rules.devices,
-            step_outcomes: rules.step_outcomes,
-            streams: rules.streams,
-            declarations: rules.applications,
-            summaries: rules.applications,
-        }
-    }
+    /// What every node supports. Workers of version 0.15.0 use a part of the protocol only if it is listed.
+    pub const ALL: Self = Self {
+        prefetch: true,
+        attempt_facts: true,
+        offers: true,
+        stop_requests: true,
+        release_causes: true,
+        instances: true,
+        steps: true,
+        devices: true,
+        step_outcomes: true,
+        streams: true,
+        declarations: true,
+        summaries: true,
+    };
 }
 
 fn yes() -> bool {

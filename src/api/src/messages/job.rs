@@ -41,8 +41,6 @@ pub struct JobParts {
     pub checkpoint: Option<Json>,
     /// The jobs that this job waits for.
     pub blocked_by: Vec<Blocker>,
-    /// Human-readable reasons why the job is waiting.
-    pub held_by: Vec<String>,
     pub ready_at: Option<WallMs>,
     /// When the job's worker was last heard from.
     pub heard_at: Option<WallMs>,
@@ -77,7 +75,6 @@ impl JobParts {
             progress: None,
             checkpoint: None,
             blocked_by: Vec::new(),
-            held_by: Vec::new(),
             ready_at: None,
             heard_at: None,
             counts: JobCounts::default(),

@@ -14,7 +14,7 @@ use crate::{Field, JobDoc, JobId, JobParts, JobState, WaitReasonView, full};
 #[non_exhaustive]
 pub struct JobDetails {
     pub parts: JobParts,
-    /// The typed form of each reason in [`JobParts::held_by`].
+    /// Why the job is not running.
     pub wait_reasons: Vec<WaitReasonView>,
     /// The states of the jobs in [`JobParts::blocked_by`].
     #[doc(hidden)]

@@ -149,11 +149,9 @@ super::messages! {
         #[cfg_attr(test, schemars(with = "crate::StatusName"))]
         pub status: String,
         pub version: u64,
-        /// The reasons in the wording of earlier releases. Prefer `wait_reasons` and `explanation`.
+        /// A copy of `explanation`, which clients of version 0.15.0 require.
         pub why: Vec<String>,
         /// The obstacles, the last failure and a hint, for people.
-        ///
-        /// Older nodes send only `why`.
         #[cfg_attr(test, schemars(transform = schema::optional))]
         pub explanation: Vec<String>,
         /// Why the job is not running.

@@ -46,9 +46,6 @@ pub struct ReplayState {
     /// The `emitted` of the run that has come furthest. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emitted: Option<u64>,
-    /// The `checksum` that came with that number, for workers of version 0.14.0.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub checksum: Option<u32>,
     /// The waits whose signals no handler has received.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<Arc<str>>,
@@ -99,9 +96,6 @@ pub struct Receipt {
     /// The number of values that this run had emitted outside steps once its handler had processed those outcomes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub emitted: Option<u64>,
-    /// A checksum of those values, which only workers of version 0.14.0 use.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub checksum: Option<u32>,
     /// The waits whose signals the handler has received.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
@@ -189,7 +183,7 @@ impl Receipt {
     fn into_queue(self) -> Result<workflow::Receipt, Refusal> {
         let receipt = workflow::Receipt {
             received: self.received,
-            emitted: workflow::EmittedValues { count: self.emitted.unwrap_or(0), checksum: self.checksum.unwrap_or(0) },
+            emitted: workflow::EmittedValues { count: self.emitted.unwrap_or(0), checksum: 0 },
             read: self.read,
             held: self.held,
             withdrawn: self.withdrawn,

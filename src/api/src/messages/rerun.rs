@@ -5,7 +5,7 @@ use raftq_types::ids::JobId;
 use raftq_types::limits;
 use serde::{Deserialize, Serialize};
 
-use crate::{ErrorBody, json::object};
+use crate::ErrorBody;
 
 super::messages! {
     /// Submits copies of several jobs in one log entry. Dependencies among the jobs also apply to the copies.
@@ -14,7 +14,6 @@ super::messages! {
     #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RerunJobs"))]
     pub struct RerunJobsRequest {
         /// A job that is listed twice runs twice.
-        #[serde(deserialize_with = "object::short_list")]
         #[cfg_attr(test, schemars(length(min = 1, max = limits::JOBS_PER_REQUEST_MAX)))]
         pub ids: Vec<JobId>,
     } adds {

@@ -7,7 +7,6 @@ use raftq_types::{
     command::{
         ClaimScope, Command, GpuHost, NO_QUEUE, PolicyChange, WorkerCapabilities, WorkerChange, WorkerRegistration,
     },
-    feature_level::FeatureLevel,
     job::{Json, KIND_SLEEP, is_command},
     limits::{self, CLAIM_MAX},
     refusal::Refusal,
@@ -204,7 +203,7 @@ fn declared_command_queues(claims: &ClaimScope) -> Vec<Arc<str>> {
 }
 
 impl WorkerRequest {
-    pub fn into_queue(mut self, id: Arc<str>, level: FeatureLevel) -> Result<WorkerChange, Refusal> {
+    pub fn into_queue(mut self, id: Arc<str>) -> Result<WorkerChange, Refusal> {
         check_worker("id", &id)?;
 
         let ttl_ms = Some(self.ttl_ms.take().unwrap_or(WORKER_TTL_MS_DEFAULT));
@@ -228,7 +227,7 @@ impl WorkerRequest {
 
         let registration =
             WorkerRegistration { id, info, ttl_ms, resources, queues, capabilities, gpu_ids, claims, gpu_host };
-        Ok(registration.into_change(level.rules()))
+        Ok(WorkerChange::Register(Box::new(registration)))
     }
 
     fn gpu_uuids(&self) -> Vec<Arc<str>> {

@@ -71,8 +71,6 @@ pub struct Submission {
     pub environments: BTreeMap<u128, Json>,
     /// The client sent a single spec, not a batch.
     pub lone: bool,
-    /// The positions of jobs whose unique key applies only until its holder starts.
-    pub until_start: BTreeSet<usize>,
 }
 
 /// Jobs that are submitted together.
@@ -222,9 +220,7 @@ impl Submission {
 
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
         reject_cycles(&mut jobs);
-        let is_until_start = |at: &usize| jobs[*at].as_ref().is_ok_and(|spec| spec.unique_until_start);
-        let until_start = (0..jobs.len()).filter(is_until_start).collect();
-        Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false, until_start }
+        Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false }
     }
 
     /// With `once`, rejects jobs without a unique key, because their duplicates cannot be detected.
@@ -272,10 +268,10 @@ impl Submission {
         inline_environment::write_environments(&mut self.jobs, environments)
     }
 
-    /// The command that submits the jobs.
+    /// The command that submits the jobs. With `once`, it also updates and replaces existing jobs.
     pub fn into_command(self) -> Command {
-        let Self { jobs, atomic, once, .. } = self;
-        if once { Command::SubmitOnce { jobs, atomic } } else { Command::Submit { jobs, atomic } }
+        let Self { jobs, atomic, once, earlier, .. } = self;
+        if once { Command::SubmitAgain { jobs, atomic, earlier } } else { Command::Submit { jobs, atomic } }
     }
 }
 

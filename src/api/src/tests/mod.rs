@@ -15,7 +15,6 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{ClaimTarget, FinishReport, LeaseAction},
-    feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     job::{self, FailureRule, FinalStatuses, JobRef, Payload, StartTime},
     refusal::Refusal,
@@ -175,9 +174,7 @@ fn submit_responses_match_golden_files() {
 
 #[test]
 fn worker_id_must_be_nonempty_and_not_a_pool_id() {
-    let put = |id: &str| {
-        decode::<WorkerRequest>(b"{}").and_then(|request| request.into_queue(id.into(), FeatureLevel::NEWEST))
-    };
+    let put = |id: &str| decode::<WorkerRequest>(b"{}").and_then(|request| request.into_queue(id.into()));
     for id in ["", "  ", "pool-1"] {
         assert_eq!(field_of(put(id).unwrap_err()), "id", "{id}");
     }

@@ -1,8 +1,5 @@
 //! Drop-in files that override a node's configuration: `node.toml.d/*.toml` next to `node.toml`, applied in name order.
 //! As in systemd, the extension can also be `.conf`.
-//!
-//! Drop-ins can hold settings that only some versions support. Versions without drop-in support ignore these files,
-//! whereas an unknown key in `node.toml` prevents a node from starting.
 
 use std::{
     io,
@@ -16,13 +13,22 @@ const EXTENSIONS: [&str; 2] = ["toml", "conf"];
 /// Suffixes of backup and disabled files, which are ignored without a warning.
 const IGNORED_SUFFIXES: [&str; 9] = ["~", ".bak", ".old", ".orig", ".save", ".swp", ".disabled", ".off", ".md"];
 
-/// Returns the merged drop-ins for the file at `path`, and warnings about ignored files. Later drop-ins take
-/// precedence.
-pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError> {
+/// The merged drop-ins of a file.
+pub(super) struct DropIns {
+    pub overrides: Overrides,
+    /// The drop-in whose `feature_level_max` applies.
+    pub pin_file: Option<PathBuf>,
+    /// One warning for each file that has no effect.
+    pub warnings: Vec<String>,
+}
+
+/// Reads the drop-ins for the file at `path`. Later drop-ins take precedence.
+pub(super) fn read(path: &Path) -> Result<DropIns, ConfigError> {
     let mut directory = path.as_os_str().to_owned();
     directory.push(".d");
 
     let mut overrides = Overrides::default();
+    let mut pin_file = None;
     let (files, others) = files(Path::new(&directory))?;
     for path in files {
         let bytes = std::fs::read(&path).map_err(|error| read_error(&path, &error))?;
@@ -30,13 +36,17 @@ pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError>
         if file.member.take().is_some_and(|members| !members.is_empty()) {
             return Err(ConfigError::DropInMembers { path });
         }
+        if file.feature_level_max.is_some() {
+            pin_file = Some(path);
+        }
         overrides = file.or(overrides);
     }
 
     let ignored = |path: PathBuf| {
         format!("{} has no effect: only files whose names end with .toml or .conf are read", path.display())
     };
-    Ok((overrides, others.into_iter().filter(|path| !is_ignored(path)).map(ignored).collect()))
+    let warnings = others.into_iter().filter(|path| !is_ignored(path)).map(ignored).collect();
+    Ok(DropIns { overrides, pin_file, warnings })
 }
 
 /// The drop-ins in their order, and the other files.
@@ -83,14 +93,14 @@ mod tests {
         fs::create_dir(&drop_ins).unwrap();
         let write = |name: &str, text: &str| fs::write(drop_ins.join(name), text).unwrap();
         write("10.toml", "feature_level_max = 2\nshell = \"/bin/dash\"\n[raft]\nheartbeat_ms = 300\n");
-        write("20.toml", "feature_level_max = 3\n");
+        write("20.toml", "feature_level_max = 15\n");
         write("25.conf", "[commands]\nuser = \"nobody\"\n");
         for ignored_name in ["30.toml~", ".40.toml.swp", "50.toml.dpkg-old"] {
             write(ignored_name, "nonsense");
         }
 
         let config = load(Overrides::default()).unwrap();
-        assert_eq!(config.feature_level_max.map(|level| level.0), Some(3));
+        assert_eq!(config.feature_level_max.map(|level| level.0), Some(15));
         assert_eq!(config.shell, crate::config::Shell::Path("/bin/dash".into()));
         assert_eq!(config.timing.heartbeat_ms, 300);
         assert_eq!(config.timing.election_min_ms, 1_000);
@@ -102,15 +112,36 @@ mod tests {
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");
 
-        let variable = Overrides { feature_level_max: Some(9), ..Overrides::default() };
-        assert_eq!(load(variable).unwrap().feature_level_max.map(|level| level.0), Some(9));
+        let variable = Overrides { feature_level_max: Some(16), ..Overrides::default() };
+        assert_eq!(load(variable).unwrap().feature_level_max.map(|level| level.0), Some(16));
 
         let refused = || load(Overrides::default()).expect_err("refused").to_string();
-        write("20.toml", "feature_level_max = 0\n");
-        assert!(refused().starts_with("invalid feature_level_max '0'"), "{}", refused());
         write("20.toml", "\nfeature_level = 3\n");
         assert!(refused().contains("20.toml, line 2: unknown field `feature_level`"), "{}", refused());
         write("20.toml", "[[member]]\nid = 1\napi = \"a:1\"\npeer = \"a:2\"\n");
         assert!(refused().contains("20.toml has [[member]] entries"), "{}", refused());
+    }
+
+    #[test]
+    fn pin_below_the_oldest_served_level_is_rejected_with_its_source() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node.toml");
+        fs::write(&path, "id = 1\ndata_dir = \"d\"\napi = \"a:1\"\npeer = \"a:2\"\nfeature_level_max = 12\n").unwrap();
+        let load = |feature_level_max| Config::load(&path, Overrides { feature_level_max, ..Overrides::default() });
+        let assert_rejected = |flag, expected: &str| {
+            let message = load(flag).expect_err("the pin is too low").to_string();
+            assert!(message.contains(expected), "{message}");
+            assert!(message.contains("remove the pin or raise it to 15"), "{message}");
+        };
+
+        assert_rejected(None, &format!("at 12 (feature_level_max in {})", path.display()));
+
+        let drop_in = directory.path().join("node.toml.d/pin.toml");
+        fs::create_dir(drop_in.parent().unwrap()).unwrap();
+        fs::write(&drop_in, "feature_level_max = 14\n").unwrap();
+        assert_rejected(None, &format!("at 14 (feature_level_max in {})", drop_in.display()));
+
+        assert_rejected(Some(0), "at 0 (--feature-level-max or RAFTQ_FEATURE_LEVEL_MAX)");
+        load(Some(15)).expect("an overridden pin has no effect");
     }
 }

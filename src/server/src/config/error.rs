@@ -24,8 +24,11 @@ pub enum ConfigError {
         "invalid `{key}` '{address}': other machines cannot connect to this address; set a specific host and port (advertise_api, advertise_peer)"
     )]
     Unreachable { key: String, address: Address },
-    #[error("invalid feature_level_max '0': levels start at 1; use the feature_level from `raftq cluster status`")]
-    FeatureLevel,
+    #[error(
+        "cannot pin the feature level at {level} ({source_name}): this version serves only level {oldest} and above; remove the pin or raise it to {oldest}, after which the cluster cannot return to a version before 0.15.0",
+        oldest = raftq_raft::FeatureLevel::OLDEST_SERVED
+    )]
+    LevelPinTooLow { level: u32, source_name: String },
     #[error(
         "cannot read the drop-in file {}: {error}; make it readable by the node's user, or remove it",
         path.display()

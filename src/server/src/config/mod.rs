@@ -166,8 +166,15 @@ impl Config {
     /// Like [`Self::load`], if the file at `path` had this text.
     pub fn from_text(path: &Path, text: &[u8], overrides: Overrides) -> Result<Self, ConfigError> {
         let file = Overrides::read(path, text)?;
-        let (drop_ins, without_effect) = drop_ins::read(path)?;
-        Ok(Self { without_effect, ..Self::from_overrides(overrides.or(drop_ins).or(file))? })
+        let drop_ins = drop_ins::read(path)?;
+        if overrides.feature_level_max.is_none() {
+            let pin = drop_ins.overrides.feature_level_max.or(file.feature_level_max);
+            let pin_file = drop_ins.pin_file.as_deref().unwrap_or(path);
+            level_pin(pin, &format!("feature_level_max in {}", pin_file.display()))?;
+        }
+
+        let config = Self::from_overrides(overrides.or(drop_ins.overrides).or(file))?;
+        Ok(Self { without_effect: drop_ins.warnings, ..config })
     }
 
     fn from_overrides(typed: Overrides) -> Result<Self, ConfigError> {
@@ -208,7 +215,7 @@ impl Config {
             insecure: typed.insecure.unwrap_or(false),
             local_users: typed.local_users.map(parse_local_users).transpose()?,
             starts_private: false,
-            feature_level_max: feature_level(typed.feature_level_max)?,
+            feature_level_max: level_pin(typed.feature_level_max, "--feature-level-max or RAFTQ_FEATURE_LEVEL_MAX")?,
             leave_out_of: typed.leave_out_of,
             init_if_new: test_clock || typed.init_if_new.unwrap_or(false),
             is_alone: false,
@@ -310,9 +317,11 @@ fn check_id(id: u64) -> Result<(), ConfigError> {
     if (1..raftq_types::ids::NUMBER_LIMIT).contains(&id) { Ok(()) } else { Err(ConfigError::BadId { id }) }
 }
 
-fn feature_level(typed: Option<u32>) -> Result<Option<FeatureLevel>, ConfigError> {
-    match typed {
-        Some(0) => Err(ConfigError::FeatureLevel),
+fn level_pin(level: Option<u32>, source_name: &str) -> Result<Option<FeatureLevel>, ConfigError> {
+    match level {
+        Some(level) if FeatureLevel(level) < FeatureLevel::OLDEST_SERVED => {
+            Err(ConfigError::LevelPinTooLow { level, source_name: source_name.to_owned() })
+        }
         level => Ok(level.map(FeatureLevel)),
     }
 }

@@ -67,7 +67,7 @@ settings! {
         local_users: String = "RAFTQ_LOCAL_USERS",
         /// Highest feature level that this node allows the cluster to use. See [upgrades](../operations/upgrades.md).
         ///
-        /// Type: integer ≥ 1. Default: none.
+        /// Type: integer ≥ 15. Default: none.
         feature_level_max: u32 = "RAFTQ_FEATURE_LEVEL_MAX",
         /// Index of a log entry that [causes a panic](../operations/runbooks.md#a-request-that-raftq-fails-on). The
         /// node skips the part of the entry that fails.
@@ -219,8 +219,7 @@ impl Overrides {
                 return Err(ConfigError::Unreadable { path: path.to_owned(), error: error.kind().to_string() });
             }
         };
-        let (drop_ins, _) = super::drop_ins::read(path)?;
-        Ok(drop_ins.or(file))
+        Ok(super::drop_ins::read(path)?.overrides.or(file))
     }
 
     /// Reads the file in any encoding that an editor may have used, if it can be recognized with certainty.

@@ -80,7 +80,6 @@ impl HttpMetrics {
             text.sample("raftq_http_requests_total", &labels, counted.total as f64);
         }
         // Released metrics stay, so that existing queries keep returning a series.
-        text.single("raftq_http_plain_requests_total", "counter", "deprecated, always 0", 0.0);
 
         text.family("raftq_http_request_seconds", "histogram", "time to answer, by route and status");
         for ((route, status), counted) in &snapshots {

@@ -4,15 +4,12 @@
 //! The token is created before the initial settings, which mark the cluster as bootstrapped. After that the token file
 //! is ignored, because an old file must not restore a token that was revoked and deleted.
 
-use std::time::Duration;
-
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, TokenChange},
     job::LeaderTerm,
-    spec::validate::check_tokens,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::sync::watch;
 
 use super::{
     initial_settings::{self, RETRY_AFTER},
@@ -22,10 +19,6 @@ use super::{
 
 /// Reads the token, or returns an error message.
 pub type BootstrapToken = Box<dyn Fn() -> Result<TokenChange, String> + Send + Sync>;
-
-/// A new cluster learns within a second that all members support tokens. That never happens if a member runs an old
-/// version.
-const LEVEL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Creates the token, if one is configured, when this node becomes the leader. Returns when nothing is left to do.
 pub async fn run<Q: QueueHandle>(
@@ -48,17 +41,10 @@ async fn create<Q: QueueHandle>(queue: &Q, first: &BootstrapToken) {
         return;
     }
 
-    let creation = async {
-        let change = first()?;
-        while queue.with_state(|state, _| check_tokens(state.level()).is_err()) {
-            tokio::time::sleep(RETRY_AFTER).await;
-        }
-        propose(queue, change).await
-    };
-    match timeout(LEVEL_TIMEOUT, creation).await {
-        Ok(Ok(())) => tracing::info!("the new cluster has its first token"),
-        Ok(Err(error)) => tracing::error!(%error, "the new cluster gets no first token"),
-        Err(_) => tracing::error!("the new cluster gets no first token: not all of its nodes know tokens"),
+    let creation = async { propose(queue, first()?).await };
+    match creation.await {
+        Ok(()) => tracing::info!("the new cluster has its first token"),
+        Err(error) => tracing::error!(%error, "the new cluster gets no first token"),
     }
 }
 

@@ -17,7 +17,6 @@ use raftq_types::{
     command::{Command, PolicyChange, PoolChange},
     job::LeaderTerm,
     limits::POOL_TIMEOUT_MS_MAX,
-    spec::validate::check_tokens,
 };
 use tokio::sync::watch;
 
@@ -78,20 +77,11 @@ async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
 }
 
 /// Enables token authentication. This must precede the settings: clients are served only once the settings exist
-/// (`src/server/src/http/auth/bootstrap.rs`), so no request is served without a token. A new cluster learns within a
-/// second that all members support tokens.
+/// (`src/server/src/http/auth/bootstrap.rs`), so no request is served without a token.
 async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     let is_undecided = |_: &State, rows: &dyn RowReader| rows.get(&RowKey::AuthMode).is_none();
-    let mut is_logged = false;
     while seed.requires_tokens && !are_applied(queue) && queue.with_state(is_undecided) {
-        match queue.with_state(|state, _| check_tokens(state.level()).map(|()| state.level())) {
-            Ok(level) => drop(queue.propose(Command::AuthMode(AuthMode::requiring(level, false))).await),
-            Err(_) if is_logged => {}
-            Err(_) => {
-                is_logged = true;
-                tracing::info!("the new cluster serves nobody until all its nodes know tokens");
-            }
-        }
+        queue.propose(Command::AuthMode(AuthMode::RequireApart)).await;
         tokio::time::sleep(RETRY_AFTER).await;
     }
 }

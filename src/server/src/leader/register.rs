@@ -1,8 +1,7 @@
 //! Maintains the members' pools in the worker registry, which the queue uses to detect jobs that fit on no machine.
 //!
 //! A new leader registers its pool with the capacity of its machine, unless the registry is already up to date. The
-//! leader registers the pool again if the disk space for jobs changes significantly, if a user removes the pool, or
-//! when the feature level first allows the registry to store the pool's capabilities.
+//! leader registers the pool again if the disk space for jobs changes significantly, or if a user removes the pool.
 //!
 //! A pool's entry does not expire, so the queue would rely on the pool of a removed node forever. The leader therefore
 //! compares the registry with the members and removes those pools.
@@ -82,14 +81,14 @@ fn registration(pool: &PoolOptions) -> WorkerRegistration {
     }
 }
 
-/// Returns whether the registry has everything about the pool that it can store at the current feature level.
+/// Returns whether the registry has everything about the pool.
 fn is_registered(state: &State, pool: &WorkerRegistration) -> bool {
     let Some(known) = state.workers().get(&pool.id) else { return false };
     known.is_pool()
         && known.info == pool.info
         && known.resources.zip(pool.resources).is_some_and(|(known, now)| is_roughly_equal(known, now))
-        && (!state.level().rules().worker_controls || known.capabilities == pool.capabilities)
-        && (!state.rules().devices || known.more.gpu_ids == pool.gpu_ids)
+        && known.capabilities == pool.capabilities
+        && known.more.gpu_ids == pool.gpu_ids
 }
 
 /// The total resources for jobs, including the resources that running jobs use.

@@ -15,7 +15,6 @@ use raftq_core::Schedules;
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, DueSlot, ScheduleAdvance, ScheduleChange, panic_record::BackgroundTask},
-    feature_level::FeatureLevel,
     ids::WallMs,
     job::LeaderTerm,
     schedule::{Missed, NextSlot, Schedule},
@@ -60,14 +59,14 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
         review.detect_clock_jump(clock);
 
         let now = WallMs(clock.wall_ms());
-        let (level, due_schedules) = queue.with_state(|state, _| {
+        let due_schedules = queue.with_state(|state, _| {
             let mut due_schedules = state.schedules().due_for_advance(now, CHUNK);
             due_schedules.extend(review.next_chunk(state.schedules(), now));
             due_schedules.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
-            (state.level(), due_schedules)
+            due_schedules
         });
 
-        let steps = due_schedules.iter().map(|(name, schedule)| next_step(name, schedule, now, level));
+        let steps = due_schedules.iter().map(|(name, schedule)| next_step(name, schedule, now));
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
     }
@@ -120,7 +119,7 @@ async fn propose<Q: QueueHandle>(queue: &Q, step: ScheduleAdvance) {
 }
 
 /// The next step of a schedule.
-fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLevel) -> ScheduleAdvance {
+fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs) -> ScheduleAdvance {
     let unchanged = ScheduleAdvance {
         name: name.clone(),
         version: schedule.version,
@@ -136,7 +135,7 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
         }
     };
 
-    let to = next_slot(schedule, &calendar, now, level).map_or(NextSlot::Never, NextSlot::Slot);
+    let to = next_slot(schedule, &calendar, now).map_or(NextSlot::Never, NextSlot::Slot);
     let due = match schedule.next {
         NextSlot::Slot(first) => latest_due_slot(schedule, &calendar, first, now),
         NextSlot::Unplanned | NextSlot::Never => None,
@@ -150,13 +149,7 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLe
 
 /// The first slot after `now` that was not taken before. After the wall clock was set back, a slot must not be taken
 /// again.
-fn next_slot(schedule: &Schedule, calendar: &Calendar, now: WallMs, level: FeatureLevel) -> Option<WallMs> {
-    if !level.rules().schedule_spans {
-        // Before feature level 2, a schedule records only the last slot taken, and the state machine rejects earlier
-        // slots.
-        let taken = schedule.last.as_ref().map_or(now, |last| last.slot);
-        return calendar.next_after(now.max(taken));
-    }
+fn next_slot(schedule: &Schedule, calendar: &Calendar, now: WallMs) -> Option<WallMs> {
     let mut slot = calendar.next_after(now)?;
     while let Some(taken) = schedule.span_with(slot) {
         slot = calendar.next_after(taken.to)?;
@@ -206,7 +199,7 @@ mod tests {
     /// Checks which slot the step takes, whether that slot was missed, and which slot is next.
     #[track_caller]
     fn check(schedule: &Schedule, now: u64, slot: Option<(u64, bool)>, to: u64) {
-        let step = next_step(&"s".into(), schedule, WallMs(now), FeatureLevel::NEWEST);
+        let step = next_step(&"s".into(), schedule, WallMs(now));
         assert_eq!(step.slot.map(|slot| (slot.at.0, slot.missed)), slot);
         assert_eq!(step.version, Index(7));
         assert_eq!(step.from, schedule.next);
@@ -221,10 +214,6 @@ mod tests {
         let outcome = raftq_types::schedule::SlotOutcome::Missed;
         let last = raftq_types::schedule::Taken { slot: WallMs(5 * HOUR), at: WallMs(5 * HOUR), outcome };
         let taken = Schedule { last: Some(last), ..new };
-        assert_eq!(
-            next_step(&"s".into(), &taken, WallMs(HOUR + 1), FeatureLevel::FIRST).to,
-            NextSlot::Slot(WallMs(6 * HOUR))
-        );
         check(&taken, HOUR + 1, None, 2 * HOUR);
         check(&taken, 4 * HOUR + 1, None, 6 * HOUR);
     }
@@ -271,6 +260,6 @@ mod tests {
     fn unreadable_schedule_stops() {
         let timing = Timing::Cron { expression: "0 0 30 2 *".into(), time_zone: "UTC".into() };
         let odd = Schedule { timing, ..hourly(Missed::Once, NextSlot::Unplanned) };
-        assert_eq!(next_step(&"s".into(), &odd, WallMs(0), FeatureLevel::NEWEST).to, NextSlot::Never);
+        assert_eq!(next_step(&"s".into(), &odd, WallMs(0)).to, NextSlot::Never);
     }
 }

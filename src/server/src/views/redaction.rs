@@ -10,10 +10,7 @@ use raftq_core::{
 };
 use raftq_types::{ids::JobId, job::Job};
 
-use super::{
-    jobs::{read, released_text},
-    read_scope::ReadScope,
-};
+use super::{jobs::read, read_scope::ReadScope};
 
 /// The redaction rules for one reader. Values are visible to the job's submitter, to the user whose worker holds the
 /// job, to operators, and to all clients while tokens are not required.
@@ -58,10 +55,9 @@ impl Redaction {
             is_visible
         });
 
-        for (reason, sentence) in wait_reasons.iter_mut().zip(&mut parts.held_by) {
+        for reason in wait_reasons {
             if matches!(reason.cause, WaitCause::Dependency { job } if hidden.contains(&job)) {
                 *reason = WaitCause::HiddenDependency.into();
-                released_text::HIDDEN_DEPENDENCY.clone_into(sentence);
             }
         }
     }

@@ -71,8 +71,7 @@ impl TestQueue {
 
     pub fn register(&mut self, worker: &str, entry: &Value) {
         let entry: WorkerRequest = decode(entry.to_string().as_bytes()).unwrap();
-        let level = self.state().level();
-        self.apply(Command::Worker(entry.into_queue(worker.into(), level).unwrap()));
+        self.apply(Command::Worker(entry.into_queue(worker.into()).unwrap()));
     }
 
     /// Moves the clocks of the next command forward.

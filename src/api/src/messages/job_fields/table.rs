@@ -198,9 +198,9 @@ fields!(getters use doc, job, spec; {
     /// The jobs that this job waits for.
     blocked_by: Vec<BlockerRecord> = BlockedBy, since 1, display [Dedicated],
         from State => doc.blockers();
-    /// Why the job waits, in the wording of earlier releases. Prefer `wait_reasons`.
+    /// The messages of `wait_reasons`.
     held_by: Vec<String> = HeldBy, since 1, display [Dedicated],
-        from State => &doc.parts.held_by;
+        from State => doc.wait_reasons.iter().map(|reason| &reason.message).collect::<Vec<_>>();
     /// When a delayed job will be queued.
     ready_at: Option<u64> as Option<DueMs> = ReadyAt, since 1, display [Dedicated],
         from State => doc.parts.ready_at;

@@ -38,7 +38,6 @@ use raftq_types::{
         permissions::{AccessAction, check_action},
     },
     command::Command,
-    feature_level::Rules,
 };
 
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
@@ -125,16 +124,16 @@ impl Principal {
     }
 
     /// Attaches this identity to the command, so that the state machine can authorize the command.
-    pub fn attach_to(&self, mut command: Command, rules: &Rules) -> Command {
+    pub fn attach_to(&self, mut command: Command) -> Command {
         match self {
             Self::Token(verified) => {
                 if let Some(user) = self.run_as() {
-                    run_as::apply_run_as(&mut command, user, rules);
+                    run_as::apply_run_as(&mut command, user);
                 }
                 Command::As(Arc::clone(&verified.id), Box::new(command))
             }
-            Self::Anonymous if rules.anonymous_requests_are_rejected => Command::Anonymous(Box::new(command)),
-            Self::Anonymous | Self::AdminSocket => command,
+            Self::Anonymous => Command::Anonymous(Box::new(command)),
+            Self::AdminSocket => command,
         }
     }
 }

@@ -9,13 +9,12 @@ use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::Node;
 use raftq_types::{
     command::{Command, ScheduleChange},
-    feature_level::Rules,
     ids::JobId,
     job::Spec,
 };
 
-pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
-    let force = |spec: &mut Arc<Spec>| force_user(spec, user, rules);
+pub fn apply_run_as(command: &mut Command, user: &str) {
+    let force = |spec: &mut Arc<Spec>| force_user(spec, user);
     match command {
         Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
             jobs.iter_mut().flatten().for_each(force);
@@ -28,7 +27,7 @@ pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
             deploy.schedules.values_mut().for_each(|definition| force(&mut definition.spec));
         }
         Command::SignalByKey { job: Some(spec), .. } => force(spec),
-        Command::IfVersion { command, .. } => apply_run_as(command, user, rules),
+        Command::IfVersion { command, .. } => apply_run_as(command, user),
         _ => {}
     }
 }
@@ -37,14 +36,13 @@ pub fn apply_run_as(command: &mut Command, user: &str, rules: &Rules) {
 /// the state machine rejects the children if this node has missed the user.
 pub fn apply_forced_users(command: &mut Command, node: &Node) {
     let Command::Leases { items, .. } = command else { return };
-    let rules = node.feature_level().rules();
     for item in items {
         let children = item.action.jobs_mut();
-        if children.is_empty() || !rules.forced_users_are_inherited {
+        if children.is_empty() {
             continue;
         }
         if let Some(user) = node.with_state(|reading| forced_user(&**reading.rows(), item.job)) {
-            children.iter_mut().flatten().for_each(|child| force_user(child, &user, rules));
+            children.iter_mut().flatten().for_each(|child| force_user(child, &user));
         }
     }
 }
@@ -54,9 +52,7 @@ fn forced_user(rows: &dyn RowReader, job: JobId) -> Option<Arc<str>> {
     spec.forced_user.clone()
 }
 
-fn force_user(spec: &mut Arc<Spec>, user: &str, rules: &Rules) {
+fn force_user(spec: &mut Arc<Spec>, user: &str) {
     run_as(spec, user);
-    if rules.forced_users_are_inherited {
-        Arc::make_mut(spec).forced_user = Some(user.into());
-    }
+    Arc::make_mut(spec).forced_user = Some(user.into());
 }

@@ -24,11 +24,10 @@ use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::encoding;
 use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError};
 use raftq_types::{
-    access::{AuthMode, denial::Denial, permissions::AccessAction},
+    access::permissions::AccessAction,
     applied::CommandResponse,
     command::{Command, CommandRequest as Proposal, IdempotencyKey},
     error_code::ErrorCode,
-    feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     refusal::Refusal,
 };
@@ -236,13 +235,8 @@ impl ApiRequest {
 
     /// Rejects a command that a member running an older version could not decode.
     pub fn check_level(&self, command: &Command) -> Result<(), ApiError> {
-        self.require_level(|level| command.check_level(level))
-    }
-
-    /// Runs a check of the active feature level.
-    pub fn require_level(&self, check: impl FnOnce(FeatureLevel) -> Result<(), Refusal>) -> Result<(), ApiError> {
         let node = &self.http.node;
-        check(node.feature_level()).map_err(|refusal| {
+        command.check_level(node.feature_level()).map_err(|refusal| {
             // The explanation is plain text, so the typed cause comes from the original rejection.
             let message = node.explain_level_refusal(refusal.clone()).to_string();
             ApiError::Http(ErrorBody { message, ..refusal.into() })
@@ -301,7 +295,7 @@ impl ApiRequest {
     /// Attaches this request's sender to a command.
     pub fn proposal(&self, key: Option<IdempotencyKey>, mut command: Command) -> Proposal {
         run_as::apply_forced_users(&mut command, &self.http.node);
-        let command = self.principal.attach_to(command, self.http.node.feature_level().rules());
+        let command = self.principal.attach_to(command);
         Proposal { principal: Arc::clone(&self.context.principal), key, command }
     }
 
@@ -394,16 +388,6 @@ impl ApiRequest {
     /// Redirects the client to the leader, or forwards the request if the client requested forwarding.
     pub async fn send_to_leader(&self, leader: LeaderInfo) -> ApiError {
         let is_relayed = self.is_relayed_as_administrator();
-        if self.is_authorized_only_here() && !is_relayed {
-            let message = format!(
-                "this request needs the leader: use the admin socket of node {}, or connect to {} with a token",
-                leader.id, leader.api
-            );
-            return ApiError::Http(
-                ErrorBody::new(ErrorCode::Unauthorized.as_str(), message).with("reason", Denial::Anonymous.reason()),
-            );
-        }
-
         match self.context.if_not_leader {
             FollowerPolicy::Reject => ApiError::no_leader(),
             FollowerPolicy::Redirect if !is_relayed => {
@@ -420,14 +404,7 @@ impl ApiRequest {
 
     /// Returns whether the request is from an admin socket, and keeps its permissions when it is forwarded.
     pub fn is_relayed_as_administrator(&self) -> bool {
-        matches!(self.principal, Principal::AdminSocket) && self.http.node.feature_level().rules().admin_tickets
-    }
-
-    /// Returns whether the client's only credential is this node's admin socket, and other nodes require a token.
-    fn is_authorized_only_here(&self) -> bool {
         matches!(self.principal, Principal::AdminSocket)
-            && self.context.credentials.secret().is_none()
-            && self.http.authenticator.access().mode == AuthMode::Require
     }
 
     /// Copies the body and the headers before a long wait. Both are slices of the connection's read buffer and would

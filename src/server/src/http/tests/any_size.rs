@@ -21,7 +21,8 @@ async fn local_view(cluster: &TestCluster) -> StateView {
 }
 
 async fn claim(cluster: &TestCluster, queue: &str, max: u64) -> Vec<Value> {
-    let request = json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "steps": true, "max": max });
+    let request =
+        json!({ "worker": { "id": "w" }, "queues": [queue], "start": true, "step_outcomes": true, "max": max });
     cluster.claim(&request.to_string()).await
 }
 

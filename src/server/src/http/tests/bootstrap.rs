@@ -33,8 +33,6 @@ async fn new_cluster_serves_no_requests_until_tokens_are_required() {
         cluster.until("a leader", async || cluster.find_leader().is_some()).await;
         assert_rejects_writes_and_reads(&cluster, 503, "no_leader").await;
 
-        let has_tokens = async || cluster.get(0, "/v1/cluster").await.ok()["feature_level"].as_u64() >= Some(4);
-        cluster.until("a feature level with tokens", has_tokens).await;
         cluster.propose(Command::AuthMode(AuthMode::Require)).await;
         cluster.propose(Command::Policy(PolicyChange::default())).await;
     };

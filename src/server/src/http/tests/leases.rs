@@ -360,27 +360,16 @@ async fn attempt_without_output_returns_empty() {
     cluster.end().await;
 }
 
-fn job_with_build_id(build: u32) -> Value {
-    json!({ "queue": "hold", "shell": "true", "environment": { "BUILD_ID": build.to_string() } })
-}
-
 #[tokio::test(flavor = "multi_thread")]
-async fn environment_is_inlined_when_store_is_full_at_level_14() {
-    let cluster = TestCluster::formed_at(1, FeatureLevel(14)).await;
-    cluster.submit_all((0..1000).map(job_with_build_id)).await;
+async fn claim_with_steps_but_no_step_outcomes_is_rejected() {
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(r#"{"kind": "x"}"#).await;
+    let claim = json!({ "worker": { "id": "w" }, "queues": ["default"], "steps": true });
 
-    // A command gets the variables in its `env`.
-    cluster.submit_json(&job_with_build_id(1000)).await;
-    assert_eq!(cluster.job(1001).await["ops"][0]["args"], json!({ "shell": "true", "env": { "BUILD_ID": "1000" } }));
+    cluster.post_json("/v1/claim", &claim).await.assert_invalid("steps");
+    cluster.post_json("/v1/leases", &json!({ "items": [], "claim": claim })).await.assert_invalid("steps");
 
-    // So does a schedule's command.
-    let definition = json!({ "every_ms": 3_600_000, "spec": job_with_build_id(1001) });
-    let schedule = cluster.put_json("/v1/schedules/nightly", &definition).await.ok();
-    assert_eq!(schedule["spec"]["ops"][0]["env"], json!({ "BUILD_ID": "1001" }), "{schedule}");
-
-    // Other kinds have no `env`.
-    let other_kind = json!({ "kind": "mail", "environment": { "BUILD_ID": "1002" } });
-    cluster.post_json("/v1/jobs", &other_kind).await.assert_error(429, "busy");
+    assert_eq!(cluster.job(id).await["status"], "queued");
     cluster.end().await;
 }
 

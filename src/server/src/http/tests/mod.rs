@@ -74,8 +74,6 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct TestCluster {
     nodes: Vec<TestNode>,
     client: Client<HttpConnector, Full<Bytes>>,
-    /// Pins the feature level of all nodes.
-    level_max: LevelLimit,
     _directory: TempDir,
 }
 
@@ -115,7 +113,6 @@ impl TestCluster {
             listeners.push((api, peer));
         }
 
-        let level_max = LevelLimit::default();
         let mut nodes = Vec::new();
         for (founder, (api, peer)) in founders.iter().zip(listeners) {
             let options = NodeOptions {
@@ -131,7 +128,7 @@ impl TestCluster {
                     directory.path().join(format!("{}/output", founder.id)),
                     OutputLimits::default(),
                 )),
-                level_max: level_max.clone(),
+                level_max: LevelLimit::default(),
                 clock: Clock::with_skew(0),
             };
 
@@ -154,25 +151,19 @@ impl TestCluster {
         }
 
         let client = Client::builder(TokioExecutor::new()).build_http();
-        Self { nodes, client, level_max, _directory: directory }
+        Self { nodes, client, _directory: directory }
     }
 
     /// Forms the cluster through the API, and waits until every node is ready and has the newest feature level.
     async fn formed(size: u64) -> Self {
-        Self::formed_at(size, FeatureLevel::NEWEST).await
-    }
-
-    /// Like [`Self::formed`], for members that support no higher feature level than this one.
-    async fn formed_at(size: u64, level: FeatureLevel) -> Self {
         let cluster = Self::pristine(size).await;
-        cluster.level_max.set((level != FeatureLevel::NEWEST).then_some(level));
 
         let (response, ()) = tokio::join!(cluster.post(0, "/v1/cluster/init", ""), cluster.propose_initial_settings());
         response.ok();
 
         cluster.until("every node to be ready", async || cluster.is_ready().await).await;
         for at in 0..cluster.nodes.len() {
-            cluster.until("the feature level", async || cluster.node(at).feature_level() == level).await;
+            cluster.until("the feature level", async || cluster.node(at).feature_level() == FeatureLevel::NEWEST).await;
         }
         cluster
     }

@@ -22,6 +22,23 @@ async fn input_ids(cluster: &TestCluster, id: u64) -> Vec<u64> {
 }
 
 #[tokio::test]
+async fn rerun_of_too_many_jobs_is_rejected_with_the_limit() {
+    let cluster = TestCluster::formed(1).await;
+    let id = cluster.submit(r#"{"body": ""}"#).await;
+
+    for dry_run in [false, true] {
+        let response =
+            cluster.post_json("/v1/jobs/rerun", &json!({ "ids": vec![id; 10_001], "dry_run": dry_run })).await;
+
+        response.assert_error(413, "too_large");
+        assert_contains(&response.text, "cannot rerun 10001 jobs at once: the limit is 10000; rerun them in smaller");
+    }
+
+    assert_eq!(cluster.get(0, "/v1/jobs").await.ok()["jobs"].ids(), [id]);
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn rerun_pipeline_keeps_only_dependencies_among_the_jobs() {
     let cluster = TestCluster::formed(1).await;
     let step = json!({ "body": "", "tenant": "acme", "depends": [[-1, ["success"]]] });

@@ -39,25 +39,13 @@ async fn search_with_few_matches_needs_one_page() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn search_during_and_after_upgrade_matches_scan() {
-    let cluster = TestCluster::formed_at(1, FeatureLevel(10)).await;
+async fn search_before_and_after_changes_matches_scan() {
+    let cluster = TestCluster::formed(1).await;
     fill_history(&cluster).await;
-
-    // After the upgrade, one tick builds only a part of the index.
-    cluster.level_max.set(None);
-    cluster.until("the newest feature level", async || cluster.node(0).feature_level() == FeatureLevel::NEWEST).await;
-    cluster.propose(Command::Tick { hold_wall: false }).await;
-    assert!(!is_index_complete(&cluster).await);
     assert_searches_match_scan(&cluster).await;
 
-    // Old and new jobs change while more ticks complete the index.
     cluster.propose(Command::Kick { ids: vec![JobId(1), JobId(4_901)] }).await;
     cluster.propose(Command::Delete { ids: vec![JobId(701), JobId(4_001)] }).await;
-    let tick = async || {
-        cluster.propose(Command::Tick { hold_wall: false }).await;
-        is_index_complete(&cluster).await
-    };
-    cluster.until("a complete index", tick).await;
     assert_searches_match_scan(&cluster).await;
     cluster.end().await;
 }
@@ -175,10 +163,6 @@ async fn list(cluster: &TestCluster, query: &str) -> Vec<Value> {
 
 fn ids<'a>(jobs: impl IntoIterator<Item = &'a Value>) -> Vec<u64> {
     jobs.into_iter().map(|job| job["id"].number()).collect()
-}
-
-async fn is_index_complete(cluster: &TestCluster) -> bool {
-    open_view(cluster).await.with_state(|reading| reading.state().is_search_index_complete())
 }
 
 async fn open_view(cluster: &TestCluster) -> StateView {

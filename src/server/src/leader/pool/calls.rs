@@ -6,7 +6,6 @@ use raftq_types::{
     applied::LeaseState,
     command::{LeaseAction, LeaseItem},
     cycles,
-    feature_level::FeatureLevel,
     job::{OpResult, Spec},
     refusal::Refusal,
 };
@@ -20,24 +19,21 @@ pub type SpecParser = fn(&[u8]) -> Result<Arc<Spec>, Refusal>;
 /// run.
 pub type ResultSerializer = fn(&OpResult) -> Option<Box<RawValue>>;
 
-/// Takes the holder's next request as log items. Since feature level 2, a success report can request that the queue
-/// retain the command's child jobs while submissions are being rejected.
-pub fn take_lease_items(holder: &mut LeaseHolder, read_spec: SpecParser, level: FeatureLevel) -> Vec<LeaseItem> {
-    holder.set_release_causes(level.rules().release_causes);
-    holder.take_request().into_iter().map(|call| to_lease_item(call, read_spec, level)).collect()
+/// Takes the holder's next request as log items. A success report requests that the queue retain the command's child
+/// jobs while submissions are being rejected.
+pub fn take_lease_items(holder: &mut LeaseHolder, read_spec: SpecParser) -> Vec<LeaseItem> {
+    holder.set_release_causes(true);
+    holder.take_request().into_iter().map(|call| to_lease_item(call, read_spec)).collect()
 }
 
-fn to_lease_item(call: LeaseCall, read_spec: SpecParser, level: FeatureLevel) -> LeaseItem {
+fn to_lease_item(call: LeaseCall, read_spec: SpecParser) -> LeaseItem {
     let LeaseCall { job, lease, mut action, children } = call;
     if let LeaseAction::Success { jobs, .. } = &mut action {
         *jobs = children.iter().map(|text| read_spec(text.as_bytes())).collect();
         cycles::reject_in_request(jobs);
     }
 
-    if level.rules().deferred_children {
-        action = action.keeping_jobs();
-    }
-    LeaseItem { job, lease, action }
+    LeaseItem { job, lease, action: action.keeping_jobs() }
 }
 
 pub fn to_lease_results(results: &[Result<LeaseState, Refusal>]) -> Vec<Result<LeaseState, LeaseRejection>> {

@@ -246,7 +246,7 @@ fn disabled_pool_problem(state: &State) -> Option<HealthProblemView> {
 
 fn token_limit_problem(state: &State, now: WallMs) -> Option<HealthProblemView> {
     let tokens = state.access().tokens.len();
-    let replaceable = if state.rules().replaceable_workers { state.departed_worker_tokens(now).count() } else { 0 };
+    let replaceable = state.departed_worker_tokens(now).count();
     if (tokens - replaceable) * 100 < TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
         return None;
     }

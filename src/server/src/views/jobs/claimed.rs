@@ -107,7 +107,7 @@ fn granted_job(
     });
     grant.schedule.clone_from(&spec.schedule);
     if grant.job.step_outcomes {
-        grant.replay = history.replay_state(rows, &parts.job);
+        grant.replay = Some(history.replay_state(rows, &parts.job));
     }
     Some(grant)
 }

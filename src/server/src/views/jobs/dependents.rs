@@ -76,7 +76,7 @@ pub fn canceled_with(view: &impl Stepwise, ids: &[JobId], how: CancelHow, redact
     let mut canceled = BTreeSet::new();
     let checks = view.select(ids.iter().copied(), |state, rows, id| {
         let id = state.follow_continuations(rows, id);
-        let job = state.job(id).filter(|job| is_canceled_by(state, job, how) && canceled.insert(id))?;
+        let job = state.job(id).filter(|job| is_canceled_by(job, how) && canceled.insert(id))?;
         let affects_others = waiters_of(state, id).next().is_some() || state.awaited_children(id).next().is_some();
 
         // A token that must not see a job's variables cannot cancel the job either.
@@ -140,11 +140,11 @@ pub fn waiters_of(state: &State, id: JobId) -> impl Iterator<Item = JobId> {
     state.dependents(id).chain(group_waiters)
 }
 
-fn is_canceled_by(state: &State, job: &Job, how: CancelHow) -> bool {
+fn is_canceled_by(job: &Job, how: CancelHow) -> bool {
     match how {
         _ if job.status() != Status::Running => true,
         // A running workflow stops at its next step.
-        _ if state.rules().reliable_compensation && job.has_steps() => true,
+        _ if job.has_steps() => true,
         CancelHow::Waiting => false,
         CancelHow::Kill | CancelHow::Force => true,
         CancelHow::AfterOp => job.current() + 1 < job.ops.len(),
@@ -157,8 +157,7 @@ impl CancelCascade {
         match self.checks.pop()? {
             CascadeCheck::Canceled(id, how) => self.add_checks_of(state, id, how),
             CascadeCheck::Child(child, how) => {
-                if self.abandon(state, child) && state.job(child.id).is_some_and(|job| is_canceled_by(state, job, how))
-                {
+                if self.abandon(state, child) && state.job(child.id).is_some_and(|job| is_canceled_by(job, how)) {
                     self.cancel(child.id, how);
                 }
             }
@@ -190,7 +189,7 @@ impl CancelCascade {
 
         // The member is counted once the thresholds of its waiters are known.
         let is_awaited = Waiters::default().visit_groups_of(state, canceled).next().is_some();
-        if is_awaited && state.rules().group_outcomes {
+        if is_awaited {
             self.checks.push(CascadeCheck::GroupMember(canceled));
             let waiters = self.visited.visit_groups_of(state, canceled);
             self.checks.extend(waiters.map(|id| CascadeCheck::GroupWaiter { id, member: canceled }));
@@ -199,9 +198,6 @@ impl CancelCascade {
 
     /// Ends one wait for a child, and returns whether that orphans the child.
     fn abandon(&mut self, state: &State, child: Child) -> bool {
-        if !state.rules().settles_before_claims {
-            return child.is_owned;
-        }
         let waits = self.waits_left.entry(child.id).or_insert_with(|| state.waits_until_orphaned(child.id));
         *waits = waits.and_then(|count| count.checked_sub(1));
         *waits == Some(0)

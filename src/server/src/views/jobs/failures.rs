@@ -63,8 +63,6 @@ pub struct FailureQuery {
 
 struct FailureGrouper<'a> {
     query: &'a FailureQuery,
-    /// Whether all members can evaluate a filter on `failed_at`.
-    can_filter_failed_at: bool,
     /// The failures that other jobs wait for.
     blocking: BTreeSet<JobId>,
     failures: Vec<FailedJob>,
@@ -99,14 +97,7 @@ struct FailureGroup<'a> {
 pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<FailuresResponse> {
     let selection = &query.selection;
     let is_visible = |job: &Job| selection.scope.as_ref().is_none_or(|scope| scope.includes_queue(&job.shape.queue));
-    let mut grouper = FailureGrouper {
-        query,
-        can_filter_failed_at: view
-            .with_state(|reading| Field::FailedAt.since().is_on_all_members(reading.state().level())),
-        blocking: BTreeSet::new(),
-        failures: Vec::new(),
-        added: BTreeSet::new(),
-    };
+    let mut grouper = FailureGrouper { query, blocking: BTreeSet::new(), failures: Vec::new(), added: BTreeSet::new() };
 
     // A failure that blocks other jobs must be reported even if the scan would not reach it.
     let blocking = grouper.blocking_failures(view, is_visible);
@@ -154,7 +145,7 @@ impl FailureGrouper<'_> {
 
     /// A retrying job has no `failed_at`, but its last change is normally its failed attempt.
     fn failure_time(&self, job: &Job) -> u64 {
-        job.failed_at().filter(|_| self.can_filter_failed_at).unwrap_or(job.changed_at).0
+        job.failed_at().unwrap_or(job.changed_at).0
     }
 
     /// Adds the newest failures. Returns the newest ID that was not examined, if the scan stopped early.
@@ -266,7 +257,7 @@ impl FailureGrouper<'_> {
     /// do not know `state`.
     fn time_conditions(&self, state: JobState) -> String {
         let Range { start, end } = self.query.within;
-        let has_failed_at = self.can_filter_failed_at && state == JobState::Failed;
+        let has_failed_at = state == JobState::Failed;
         let field = if has_failed_at { "failed_at" } else { "changed_at" };
         let since = (start > 0).then(|| format!(" and {field} >= {start}"));
         let until = (end < u64::MAX).then(|| format!(" and {field} < {end}"));

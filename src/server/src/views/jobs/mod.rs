@@ -10,7 +10,6 @@ pub mod graph;
 pub mod list;
 pub mod page;
 pub mod read;
-pub mod released_text;
 pub mod results;
 pub mod select;
 pub mod stale_inputs;

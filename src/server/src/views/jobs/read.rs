@@ -83,7 +83,7 @@ pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobDe
     if fields.iter().any(|field| field.source() == Source::State) {
         parts.blocked_by = state.blocked_by(id).into_iter().map(|id| blocker(state, id)).collect();
         parts.blocker_states = blocker_states(state, &parts.blocked_by);
-        (parts.wait_reasons, parts.held_by) = wait_reasons::describe(state, &parts.job).into_iter().unzip();
+        parts.wait_reasons = wait_reasons::describe(state, &parts.job);
         parts.ready_at = state.ready_at(id);
     }
     Some(parts)

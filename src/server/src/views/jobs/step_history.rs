@@ -18,7 +18,6 @@ use raftq_raft::{Node, StateView};
 use raftq_types::{
     command::EntryClocks,
     fail_reason,
-    feature_level::Rules,
     ids::JobId,
     job::Job,
     limits,
@@ -42,7 +41,6 @@ pub struct HistoryCursor {
 pub struct HistoryReader {
     cluster: u64,
     clocks: EntryClocks,
-    rules: &'static Rules,
 }
 
 impl fmt::Display for HistoryCursor {
@@ -65,23 +63,22 @@ impl HistoryReader {
         let cluster = node.cluster().map_or(0, |id| id.0 as u64);
         view.with_state(|reading| {
             let state = reading.state();
-            Self { cluster, clocks: state.position().clocks, rules: state.rules() }
+            Self { cluster, clocks: state.position().clocks }
         })
     }
 
-    /// Returns a grant's information about earlier runs, or `None` if the cluster does not track that yet.
-    pub fn replay_state(&self, rows: &dyn RowReader, job: &Job) -> Option<ReplayState> {
-        let mut replay = self.rules.receipts.then(ReplayState::default)?;
-        replay.places = self.rules.values_have_places;
-        replay.compensations = self.rules.final_runs_follow_work;
-        replay.inherits = self.rules.successors_keep_work;
+    /// Returns a grant's information about earlier runs.
+    pub fn replay_state(&self, rows: &dyn RowReader, job: &Job) -> ReplayState {
+        let mut replay = ReplayState::default();
+        replay.places = true;
+        replay.compensations = true;
+        replay.inherits = true;
 
         replay.received = job.step_state().and_then(|state| state.received);
         replay.unread = unread_waits(rows, job).map(|step| step.name).collect();
 
         let emitted = job.step_state().and_then(|state| state.emitted);
         replay.emitted = emitted.map(|values| values.count);
-        replay.checksum = emitted.map(|values| values.checksum);
 
         // Without steps, a retry starts over, and its values need not resemble those of the last attempt.
         let places = job.extras().places.as_ref().filter(|places| places.op as usize == job.current());
@@ -94,7 +91,7 @@ impl HistoryReader {
             let wait_ms = backoff.until.0.saturating_sub(self.clocks.cluster.0);
             replay.backoffs.push(StepBackoff::new(backoff.name.clone(), backoff.failures, wait_ms));
         }
-        Some(replay)
+        replay
     }
 
     /// Returns whether a read since this version would list anything.

@@ -4,25 +4,20 @@ use raftq_api::{StepType, WaitCause, WaitReasonView};
 use raftq_core::{State, query::wait_reasons::WaitReason, rows::workflow::OpenWait};
 use raftq_types::job::Job;
 
-use super::released_text;
-
-/// Returns each reason why a live job is not running, as an entry of `wait_reasons` and as an entry of `held_by`.
-pub fn describe(state: &State, job: &Job) -> Vec<(WaitReasonView, String)> {
+/// Returns each reason why a live job is not running.
+pub fn describe(state: &State, job: &Job) -> Vec<WaitReasonView> {
     let describe = |reason: WaitReason| {
-        // No release has a sentence for the wait of a step.
-        let released = (!matches!(reason, WaitReason::Step(_))).then(|| released_text::held_by(&reason));
         let mut view = WaitReasonView::from(to_cause(state, job, reason));
         if view.cause == WaitCause::NoWorker
             && let Some(function) = raftq_api::function_name(&job.current_op().kind)
         {
             view.message = format!("no known worker serves {function} in queue {}", job.shape.queue);
         }
-        let sentence = released.unwrap_or_else(|| view.message.clone());
-        (view, sentence)
+        view
     };
 
     let is_postponed = state.faults().is_job_suspended(job.id);
-    let postponed = is_postponed.then(|| (WaitCause::InternalError.into(), released_text::POSTPONED.to_owned()));
+    let postponed = is_postponed.then(|| WaitCause::InternalError.into());
     state.wait_reasons(job.id).into_iter().map(describe).chain(postponed).collect()
 }
 

@@ -14,7 +14,6 @@ use raftq_types::{
     ids::WallMs,
     limits::BACKFILL_RUNS_MAX,
     refusal::Refusal,
-    spec::validate::require,
 };
 
 use crate::{
@@ -43,7 +42,6 @@ pub async fn backfill(
     let range = slots(&calendar, request, WallMs(call.http.node.clock().wall_ms()))?;
     let mut times = range.clone();
     if request.missing == Some(true) {
-        call.require_level(|level| require(level.rules().run_outcomes, "a backfill of missing runs"))?;
         let view = call.view().await?;
         times = missing_slots(&view, &name.as_str().into(), &calendar, &range)?;
 

@@ -5,11 +5,7 @@ use std::sync::Arc;
 use raftq_api::endpoints::{CaAdoption, CaProgress, CaRotation, ClusterTrust, RotationGoal};
 use raftq_common::tls::{CaPair, CertKeyPair, Keyring, Rotation, TlsError};
 use raftq_raft::Consistency;
-use raftq_types::{
-    command::{Command, JoinChange, TokenChange},
-    error_code::ErrorCode,
-    ids::WallMs,
-};
+use raftq_types::{error_code::ErrorCode, ids::WallMs};
 
 use crate::{
     http::{
@@ -40,10 +36,6 @@ pub async fn adopt(WithBody(call, request): WithBody<CaAdoption>) -> JsonResult<
     require_administrator(&call)?;
     require_tls(&call)?;
     call.leader_only().await?;
-
-    // Older members could neither store the keys nor add a machine.
-    let any_join = JoinChange::ReserveNodeId { by: "".into(), node: 0 };
-    call.check_level(&Command::Token(TokenChange::Join(Box::new(any_join))))?;
 
     let mut keyring = keyring_to_adopt(&call, request)?;
 

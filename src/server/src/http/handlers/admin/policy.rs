@@ -6,7 +6,6 @@ use raftq_raft::Consistency;
 use raftq_types::{
     command::Command,
     limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
-    spec::validate::check_failure_commands,
 };
 
 use crate::{
@@ -55,9 +54,6 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     let sets_archive_age = request.archive_after_ms.is_some();
 
     let command = Command::from(request);
-    if matches!(command, Command::PolicyAndFailureCommand(..)) {
-        call.require_level(check_failure_commands)?;
-    }
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
 
@@ -76,7 +72,7 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
 }
 
 fn read_policy(state: &State) -> FullPolicy<PolicyView> {
-    let limit_delay_max_ms = state.rules().limit_delays_are_capped.then(|| state.settings().longest_limit_delay_ms());
+    let limit_delay_max_ms = Some(state.settings().longest_limit_delay_ms());
     FullPolicy { common: PolicyView::new(state), limit_delay_max_ms }
 }
 

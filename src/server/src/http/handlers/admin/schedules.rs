@@ -84,10 +84,8 @@ pub async fn put(
     WithBody(call, request): WithBody<ScheduleSpec>,
 ) -> JsonResult<ScheduleView> {
     let if_absent = request.if_absent;
-    // No deploy can exist at an older level.
-    let unless_deployed = request.unless_deployed && call.http.node.feature_level().rules().applications;
+    let unless_deployed = request.unless_deployed;
     let definition = Box::new(with_environment(&call, check_definition(request)?).await?);
-    call.require_level(|level| definition.spec.check_level(level))?;
 
     let change = if unless_deployed {
         ScheduleChange::PutUnlessDeployed { name: name.as_str().into(), definition, if_absent }

@@ -77,7 +77,7 @@ pub async fn set_queue(
 ) -> JsonResult<PauseResponse> {
     let queue = (name != ALL_QUEUES).then(|| Arc::from(name.as_str()));
     let only_pauses_one = queue.is_some() && request.fair.is_none() && request.retention_change().is_none();
-    if !(only_pauses_one && call.http.node.feature_level().rules().operators_pause_queues) {
+    if !only_pauses_one {
         call.require_action(AccessAction::Administer).await?;
     }
 

@@ -15,7 +15,6 @@ use raftq_types::{
     command::{Command, TokenChange},
     error_code::ErrorCode,
     limits::TOKENS_MAX,
-    spec::validate::{check_token_edits, check_tokens},
 };
 
 use super::token_usage;
@@ -58,12 +57,14 @@ pub async fn get_mode(call: ApiRequest) -> JsonResult<AuthResponse> {
 pub async fn set_mode(WithBody(call, request): WithBody<AuthRequest>) -> JsonResult<AuthModeResponse> {
     let mode = request.mode()?;
     call.wait_for_initial_settings().await?;
-    call.require_level(check_tokens)?;
-    let level = call.http.node.feature_level();
     if mode == AuthMode::Require {
         check_can_require_tokens(&call, request.same_user).await?;
     }
-    let mode = if mode == AuthMode::Require { AuthMode::requiring(level, request.same_user) } else { mode };
+    let mode = match mode {
+        AuthMode::Require if request.same_user => AuthMode::RequireSameUser,
+        AuthMode::Require => AuthMode::RequireApart,
+        mode => mode,
+    };
     let committed = call.propose(Command::AuthMode(mode)).await?;
     // Refresh before responding, so that the client's next request to this node is authorized under the new mode.
     call.http.refresh_authenticator();
@@ -131,7 +132,6 @@ pub async fn edit(
     NamePath(id): NamePath,
     WithBody(call, request): WithBody<EditTokenRequest>,
 ) -> JsonResult<TokenIdResponse> {
-    call.require_level(check_token_edits)?;
     let edit = TokenChange::Edit { id: id.as_str().into(), edit: Box::new(request.try_into()?) };
     let committed = propose_change(&call, edit).await?;
     Ok(JsonResponse::json(&TokenIdResponse { id }).at_index(committed.index))
@@ -176,7 +176,6 @@ pub(super) async fn propose_change(call: &ApiRequest, change: TokenChange) -> Re
     let command = Command::Token(change);
     // Without a cluster, let the proposal report the error.
     if call.http.node.cluster().is_some() {
-        call.require_level(check_tokens)?;
         call.check_level(&command)?;
     }
     let committed = call.propose(command).await?;

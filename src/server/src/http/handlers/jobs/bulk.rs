@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use super::{
     action_response::{add_state, count_continued},
     bulk_cancel,
-    bulk_cursor::{BulkCursor, StoredCursorFormat},
+    bulk_cursor::BulkCursor,
     bulk_edit,
     bulk_forecast::{self, Forecast},
     bulk_restart,
@@ -60,7 +60,6 @@ struct BulkCall<'a> {
     per_job: Option<PerJobAction>,
     selection: BulkSelection,
     cursor: BulkCursor,
-    cursor_format: StoredCursorFormat,
     /// The number of proposals so far. Each proposal has its own idempotency key.
     proposals: u64,
 }
@@ -96,24 +95,14 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         _ => request.act.command(Vec::new())?,
     };
     call.leader_only().await?;
-    let cursor = BulkCursor::parse(&request, &verb, call.http.node.feature_level())?;
+    let cursor = BulkCursor::parse(&request, &verb)?;
     let mut selection = BulkSelection::parse(&call, &request, &verb, cursor)?;
-    if let Some(PerJobAction::RetryFrom(step)) = &per_job {
-        // Once the chunk is stored, a rejection of the whole request would look like an unknown outcome.
-        call.check_level(&Command::RetryFrom { id: JobId(0), step: Arc::clone(step) })?;
+    if matches!(per_job, Some(PerJobAction::RetryFrom(_))) {
         selection.selection.default_to_failed_jobs();
     }
 
     let is_named = selection.named.is_some();
-    let cursor_format = if is_named {
-        StoredCursorFormat::Opaque
-    } else if cursor.takes_waiters_first {
-        // The first attempt may have ascended, just before the feature level was raised.
-        StoredCursorFormat::Flagged
-    } else {
-        StoredCursorFormat::for_selection(call.http.node.feature_level())
-    };
-    let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, cursor_format, proposals: 0 };
+    let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, proposals: 0 };
     let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;
     if let Some(group) = discarded_group(&request, &verb).filter(|_| answer.next.is_none()) {
         end_batch(&call, group).await?;
@@ -149,12 +138,10 @@ fn discarded_group<'a>(request: &'a BulkRequest, verb: &Command) -> Option<&'a s
 
 /// A group without a batch is not an error here, because the selection can be empty.
 async fn end_batch(call: &ApiRequest, group: &str) -> Result<(), ApiError> {
-    if call.http.node.feature_level().rules().batches {
-        let key = call.context.key_for_part(END_BATCH_PART, &call.body);
-        let command = Command::EndBatch { group: group.into() };
-        // The jobs have already changed, so a failure makes the call's outcome unknown.
-        call.propose_until(key, command, call.context.deadline).await.map_err(|_| ApiError::outcome_unknown())?;
-    }
+    let key = call.context.key_for_part(END_BATCH_PART, &call.body);
+    let command = Command::EndBatch { group: group.into() };
+    // The jobs have already changed, so a failure makes the call's outcome unknown.
+    call.propose_until(key, command, call.context.deadline).await.map_err(|_| ApiError::outcome_unknown())?;
     Ok(())
 }
 
@@ -165,13 +152,10 @@ impl BulkCall<'_> {
             return self.process(chunk).await;
         }
         // A retry of this request cannot repeat the decision to lift holds, because the jobs have changed by then. The
-        // stored response of the empty chunk records the decision, unless the cursor has a flag for it.
-        let records_decision = self.cursor_format == StoredCursorFormat::Plain;
-        if records_decision || !chunk.is_exhausted() {
-            let outcome = self.process(chunk).await?;
-            if !(records_decision && outcome.was_exhausted) {
-                return Ok(outcome);
-            }
+        // stored response of the empty chunk records the decision.
+        let outcome = self.process(chunk).await?;
+        if !outcome.was_exhausted {
+            return Ok(outcome);
         }
 
         self.selection.selection.purpose = Purpose::Unhold;
@@ -263,7 +247,7 @@ impl BulkCall<'_> {
     ) -> Result<(), ApiError> {
         // This proposal changes nothing, but returns the chunk of the first attempt if the request is a retry.
         let ids = chunk.ids();
-        let next = chunk.next.map(|last| self.cursor.advanced_to(last).to_stored(self.cursor_format));
+        let next = chunk.next.map(|last| self.cursor.advanced_to(last).to_stored());
         let command = Command::Chunk { command: Box::new(bulk_edit::placeholder()), ids, versions: Vec::new(), next };
         let committed = self.call.propose(command).await?;
         let CommandResponse::Chunk { ids, next, .. } = committed.answer else {
@@ -277,7 +261,7 @@ impl BulkCall<'_> {
         // Some of the commands may have been applied.
         let applied = applied.map_err(|_| ApiError::outcome_unknown())?;
         outcome.index = committed.index.max(applied.index);
-        outcome.answer.next = next.map(|next| self.cursor.with_stored(next, self.cursor_format).to_string());
+        outcome.answer.next = next.map(|next| self.cursor.with_stored(next).to_string());
         tally_results(&mut outcome.answer, &ids, &applied.results, false);
         outcome.results.extend(ids.iter().zip(&applied.results).map(|(id, result)| BulkResult::new(*id, result)));
         Ok(())
@@ -381,7 +365,7 @@ impl BulkCall<'_> {
         let command = self.request.act.command(ids.clone())?;
         let cascade = Cascade::predict(call, &command).await?;
         let uncompensated = bulk_forecast::uncompensated_workflows(call, &command).await?;
-        let next = next.map(|last| self.cursor.advanced_to(last).to_stored(self.cursor_format));
+        let next = next.map(|last| self.cursor.advanced_to(last).to_stored());
         let committed = call.propose_with_key(key, cascade.chunk(command, ids, versions, next)).await?;
         let CommandResponse::Chunk { ids, results, next } = committed.answer else {
             return Err(ApiError::unexpected_result());
@@ -400,7 +384,7 @@ impl BulkCall<'_> {
             outcome.results.extend(settled.map(|(id, result)| BulkResult::new(*id, result)));
         }
 
-        let rest = next.map(|next| self.cursor.with_stored(next, self.cursor_format));
+        let rest = next.map(|next| self.cursor.with_stored(next));
         Ok(AppliedChunk { ids: ids.into_iter().take(results.len()).collect(), changed, rest })
     }
 }

@@ -11,14 +11,13 @@
 
 use std::fmt;
 
-use raftq_api::{ApiFeature, BulkRequest};
-use raftq_types::{command::Command, feature_level::FeatureLevel, ids::JobId};
+use raftq_api::BulkRequest;
+use raftq_types::{command::Command, ids::JobId};
 
 use crate::{http::error::ApiError, views::jobs::select::IdCursor};
 
 const HELD_PREFIX: &str = "+";
-/// The flags of [`StoredCursorFormat::Flagged`]. No job has these bits.
-const HELD_BIT: u64 = 1 << 62;
+/// Marks the stored cursor of a descending cancel, as nodes of version 0.15.0 expect. No job has this bit.
 const DESCENDING_BIT: u64 = 1 << 61;
 
 /// The range of job IDs that remains. Both bounds are exclusive.
@@ -36,38 +35,14 @@ pub struct BulkCursor {
     pub lifts_holds: bool,
 }
 
-/// How the log stores the cursor with the response. The log has only a job ID to hold the cursor.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum StoredCursorFormat {
-    /// The ID of the last job. The rest of the cursor follows from the request.
-    Plain,
-    /// The ID with flags, which members of the previous release expect when they handle a retry.
-    Flagged,
-    /// An ID that must be stored as it is: an explicit ID can have any bit set, and the first releases know no flags.
-    Opaque,
-}
-
-impl StoredCursorFormat {
-    pub fn for_selection(level: FeatureLevel) -> Self {
-        if ApiFeature::PlainBulkCursors.is_on_all_members(level) {
-            Self::Plain
-        } else if ApiFeature::FlaggedBulkCursors.is_on_all_members(level) {
-            Self::Flagged
-        } else {
-            Self::Opaque
-        }
-    }
-}
-
 impl BulkCursor {
-    pub fn parse(request: &BulkRequest, verb: &Command, level: FeatureLevel) -> Result<Self, ApiError> {
+    pub fn parse(request: &BulkRequest, verb: &Command) -> Result<Self, ApiError> {
         let invalid = || ApiError::invalid("after", "expected the `next` value of the previous response");
         let id = |text: &str| text.parse().map(JobId).map_err(|_| invalid());
         let text = request.after.as_deref().unwrap_or("0");
 
-        // Older members reject the cursor of a descending cancel. A dry run would count some waiters twice.
-        let takes_waiters_first =
-            matches!(verb, Command::Cancel { .. }) && !request.dry_run && level.rules().splits_preserve_results;
+        // A dry run would count some waiters twice.
+        let takes_waiters_first = matches!(verb, Command::Cancel { .. }) && !request.dry_run;
         let is_cancel_by_filter = takes_waiters_first && !request.select.contains_key("ids");
         let is_delete = matches!(verb, Command::Delete { .. });
         let starts_at_newest =
@@ -122,28 +97,18 @@ impl BulkCursor {
         self.before.unwrap_or(self.after)
     }
 
-    pub fn to_stored(self, format: StoredCursorFormat) -> JobId {
-        if format != StoredCursorFormat::Flagged {
-            return self.last_id();
-        }
-        let hold_flag = if self.lifts_holds { HELD_BIT } else { 0 };
-        let descending = if self.is_descending() { DESCENDING_BIT } else { 0 };
-        JobId(self.last_id().0 | hold_flag | descending)
+    /// Returns the form that the log stores with the response. The rest of the cursor follows from the request.
+    pub fn to_stored(self) -> JobId {
+        JobId(self.last_id().0 | self.stored_flag())
     }
 
-    /// Decodes the stored cursor of a call that started at `self`. With flags, the direction comes from the stored
-    /// value, because an older version, which deletes in ascending order, may have handled the first attempt.
-    pub fn with_stored(self, stored: JobId, format: StoredCursorFormat) -> Self {
-        let last = JobId(stored.0 & !(HELD_BIT | DESCENDING_BIT));
-        // The first attempt may have stored flags just before the feature level was raised.
-        if format == StoredCursorFormat::Opaque || format == StoredCursorFormat::Plain && last == stored {
-            return self.advanced_to(stored);
-        }
-        let lifts_holds = stored.0 & HELD_BIT != 0;
-        match stored.0 & DESCENDING_BIT {
-            0 => Self { after: last, before: None, lifts_holds, ..self },
-            _ => Self { before: Some(last), lifts_holds, ..self },
-        }
+    /// Decodes the stored cursor of a call that started at `self`.
+    pub fn with_stored(self, stored: JobId) -> Self {
+        self.advanced_to(JobId(stored.0 & !self.stored_flag()))
+    }
+
+    fn stored_flag(self) -> u64 {
+        if self.takes_waiters_first && self.is_descending() { DESCENDING_BIT } else { 0 }
     }
 }
 

@@ -12,7 +12,6 @@ use raftq_raft::StateView;
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Command, JobEdit},
-    feature_level::FeatureLevel,
     ids::{JobId, Priority},
     refusal::Refusal,
 };
@@ -106,7 +105,6 @@ async fn next_commands(
     let view = call.view().await?;
     let selection = selection.selection.clone();
     let patch = Arc::clone(patch);
-    let level = call.http.node.feature_level();
     let mut remaining = std::mem::take(pending);
 
     let build = move || {
@@ -115,9 +113,9 @@ async fn next_commands(
         while bytes < PROPOSED_BYTES_MAX
             && let Some(next) = remaining.pop_front()
         {
-            let (id, edit) = build_if_selected(&view, &selection, next.id, &patch, level);
+            let (id, edit) = build_if_selected(&view, &selection, next.id, &patch);
             bytes += edit.spec.iter().flatten().map(|spec| spec.bytes()).sum::<usize>();
-            commands.push((next, edit_command(id, edit, &patch, level)));
+            commands.push((next, edit_command(id, edit, &patch)));
         }
         Ok((commands, remaining))
     };
@@ -128,19 +126,13 @@ async fn next_commands(
 }
 
 /// Returns the job to edit, and its edit.
-fn build_if_selected(
-    view: &StateView,
-    selection: &Selection,
-    id: JobId,
-    patch: &Patch,
-    level: FeatureLevel,
-) -> (JobId, JobEdit) {
+fn build_if_selected(view: &StateView, selection: &Selection, id: JobId, patch: &Patch) -> (JobId, JobEdit) {
     let selector = &selection.selector;
     let id = if selection.is_unconditional() { editable_job(view, selector.scope.as_ref(), id) } else { id };
 
     let mut found = read::read_job(view, id, &selector.with_filter_fields(&[]));
     if found.value.as_mut().is_some_and(|parts| selector.matches(&*found.rows, parts)) {
-        return (id, build_edit(&found, id, patch, level));
+        return (id, build_edit(&found, id, patch));
     }
 
     // If an earlier attempt of the request edited this job, the idempotency key returns that result.

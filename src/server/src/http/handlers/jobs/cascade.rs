@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use raftq_api::ApiFeature;
 use raftq_raft::Consistency;
 use raftq_types::{
     applied::JobBrief,
@@ -34,9 +33,7 @@ impl Cascade {
     pub async fn predict(call: &ApiRequest, command: &Command) -> Result<Self, ApiError> {
         let Command::Cancel { ids, how, .. } = command else { return Ok(Self::default()) };
         let dependents = read_dependents(call, ids.clone(), *how).await?;
-        // An older node that handles the retry would not expect the appended IDs.
-        let is_stored = ApiFeature::StoredDependents.is_on_all_members(call.http.node.feature_level())
-            && (1..=JOBS_PER_REQUEST_MAX).contains(&dependents.len());
+        let is_stored = (1..=JOBS_PER_REQUEST_MAX).contains(&dependents.len());
         Ok(Self { dependents, is_stored })
     }
 

@@ -7,11 +7,9 @@ use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     command::{Command, JobEdit},
-    feature_level::FeatureLevel,
     ids::{Index, JobId},
     job::Job,
     refusal::Refusal,
-    spec::validate::require,
 };
 
 use super::actions::propose_for_job;
@@ -35,15 +33,14 @@ use crate::{
 pub async fn edit(JobPath(requested): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let patch = Arc::new(call.decode_with(|body| Ok(Patch::read(body)?)).await?);
     call.leader_only().await?;
-    let level = call.http.node.feature_level();
     loop {
         let view = call.view().await?;
         let id = editable_job(&view, call.read_scope().as_ref(), requested);
 
         // A large body is merged on a blocking thread, because each nesting level is parsed again.
         let patch_copy = Arc::clone(&patch);
-        let edit = call.decode_with(move |_| Ok(build_edit(&read::read_job(&view, id, &[]), id, &patch_copy, level)));
-        let edit = edit_command(id, edit.await?, &patch, level);
+        let edit = call.decode_with(move |_| Ok(build_edit(&read::read_job(&view, id, &[]), id, &patch_copy)));
+        let edit = edit_command(id, edit.await?, &patch);
 
         let command = match patch.version {
             Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
@@ -71,8 +68,8 @@ pub(super) fn editable_job(view: &StateView, scope: Option<&ReadScope>, id: JobI
     if is_visible { latest } else { id }
 }
 
-pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch, level: FeatureLevel) -> Command {
-    if patch.names_needs() && level.rules().explicit_needs_edits {
+pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch) -> Command {
+    if patch.names_needs() {
         Command::EditNeeds { id, edit: Box::new(edit) }
     } else {
         Command::Edit { id, edit: Box::new(edit) }
@@ -81,24 +78,14 @@ pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch, level: Featu
 
 /// Builds the edit to propose. An invalid edit is also proposed, and the state machine rejects it, so that a retry with
 /// the same idempotency key gets the original response regardless of the job's current state.
-pub(super) fn build_edit(
-    result: &WithRows<Option<JobDetails>>,
-    id: JobId,
-    patch: &Patch,
-    level: FeatureLevel,
-) -> JobEdit {
+pub(super) fn build_edit(result: &WithRows<Option<JobDetails>>, id: JobId, patch: &Patch) -> JobEdit {
     let old = result.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
-    let lowers_needs = level.rules().repeated_needs_reset_floors
-        && patch.names_needs()
-        && result.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
+    let lowers_needs = patch.names_needs() && result.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
     let spec = match old {
         // A patch that changes nothing is not an edit, unless it sets resource requests that failures have raised.
         Some((old, _)) => patch
             .over(&old, read::inherited_digest(&*result.rows, &old))
-            .and_then(|new| {
-                require(level.rules().start_time_edits || new.when == old.when, "a new start time").map(|()| new)
-            })
             .map(|new| Some(new).filter(|new| *new != *old || lowers_needs).map(Arc::new)),
         None => Ok(None),
     };

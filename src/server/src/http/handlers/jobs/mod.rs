@@ -15,7 +15,6 @@ pub mod edit;
 pub mod environments;
 pub mod graph;
 mod leased;
-mod legacy;
 mod limit_differences;
 pub mod list;
 mod list_wait;

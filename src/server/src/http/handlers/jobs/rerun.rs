@@ -16,8 +16,10 @@ use raftq_types::{
     access::{Role, denial::Denial},
     applied::{CommandResponse, Submitted},
     command::{BatchItem, Command},
+    error_code::ErrorCode,
     ids::JobId,
     job::{Depends, Job, JobRef, OpSpec, Origin, Spec, StartTime, Status},
+    limits::JOBS_PER_REQUEST_MAX,
     refusal::Refusal,
 };
 use serde::Deserialize;
@@ -82,9 +84,7 @@ pub async fn rerun(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<SubmitR
 
 /// Reruns several jobs in one log entry, so that a crash cannot leave a pipeline half resubmitted.
 pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> JsonResult<RerunJobsResponse> {
-    if request.ids.is_empty() {
-        return Err(ApiError::invalid("ids", "expected at least one job ID"));
-    }
+    check_job_count(request.ids.len())?;
     call.leader_only().await?;
 
     let view = call.view().await?;
@@ -108,18 +108,32 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
     Ok(JsonResponse::json(&RerunJobsResponse { results: results.collect() }).at_index(index))
 }
 
+/// A rerun in several entries could be interrupted, and would not see the dependencies between its parts.
+fn check_job_count(count: usize) -> Result<(), ApiError> {
+    if count == 0 {
+        return Err(ApiError::invalid("ids", "expected at least one job ID"));
+    }
+    if count > JOBS_PER_REQUEST_MAX {
+        let message = format!(
+            "cannot rerun {count} jobs at once: the limit is {JOBS_PER_REQUEST_MAX}; rerun them in smaller selections, \
+             starting with the jobs that others depend on"
+        );
+        return Err(ApiError::new(ErrorCode::TooLarge, message));
+    }
+    Ok(())
+}
+
 impl Originals {
     /// Different jobs of one chain share a copy, but a job that is listed twice runs twice. A member's copy submits its
     /// children again, so they share that copy too.
     fn find(call: &ApiRequest, view: &StateView, requested: &[JobId]) -> Self {
         let firsts: Vec<JobId> = requested.iter().map(|id| first_of_chain(call, view, *id)).collect();
         let mut sources: BTreeMap<JobId, JobId> = firsts.iter().map(|id| (*id, *id)).collect();
-        if call.http.node.feature_level().rules().descendants_follow_parents {
-            // A parent has a lower ID, so its own source is known by now.
-            for id in firsts.iter().copied().collect::<BTreeSet<_>>() {
-                let source = parent_in_batch(call, view, id).and_then(|parent| sources.get(&parent).copied());
-                sources.extend(source.map(|source| (id, source)));
-            }
+
+        // A parent has a lower ID, so its own source is known by now.
+        for id in firsts.iter().copied().collect::<BTreeSet<_>>() {
+            let source = parent_in_batch(call, view, id).and_then(|parent| sources.get(&parent).copied());
+            sources.extend(source.map(|source| (id, source)));
         }
 
         let mut originals = Self::default();
@@ -187,7 +201,7 @@ fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody
 
 /// Builds one batch item per ID, in dependency order, and returns the position in `ids` of each item.
 fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usize>, Vec<BatchItem>) {
-    let mut set = RerunSet::new(call.http.node.feature_level().rules());
+    let mut set = RerunSet::default();
     let mut originals = BTreeMap::new();
     let selected: BTreeSet<JobId> = ids.iter().copied().collect();
     for id in selected.iter().copied() {
@@ -238,10 +252,6 @@ fn with_current_inputs(
     mut spec: Arc<Spec>,
     selected: &BTreeSet<JobId>,
 ) -> Arc<Spec> {
-    if !call.http.node.feature_level().rules().dependencies_follow_repairs {
-        return spec;
-    }
-
     for depends in Arc::make_mut(&mut spec).ops.iter_mut().flat_map(|op| &mut op.depends) {
         // A successor is always a newer job, so the chain ends.
         while let JobRef::Id(id) = depends.on
@@ -264,16 +274,15 @@ fn with_current_inputs(
 /// Returns what remains of a dependency of job `id` that refers to no other job of the rerun.
 fn retain_input(call: &ApiRequest, view: &StateView, id: JobId, original: &Spec, depends: &Depends) -> Option<Depends> {
     let JobRef::Id(input) = depends.on else {
-        return retained_dependency(view, &call.context.principal, id, original, depends);
+        return retained_dependency(view, id, original, depends);
     };
-    let rules = call.http.node.feature_level().rules();
-    if !rules.dependencies_follow_repairs || !depends.accept.allows(Status::Success) {
+    if !depends.accept.allows(Status::Success) {
         return None;
     }
 
     // The core keeps a deleted input as missing, and rejects a hidden one.
     let Ok(found) = find(call, view, input, &[]) else {
-        return rules.reruns_keep_deleted_inputs.then(|| depends.clone());
+        return Some(depends.clone());
     };
 
     let status = found.value.job.status();
@@ -341,7 +350,7 @@ fn copy_spec(id: JobId, original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> 
     Spec {
         submitted_by: None,
         parent: None,
-        // A run of a schedule is repeated for the same time. Only feature level 13 stores the schedule.
+        // A run of a schedule is repeated for the same time. Jobs that were stored before 0.13.0 lack the schedule.
         slot: spec.slot.filter(|_| spec.schedule.is_some()),
         origin: Some(Origin::Rerun(id)),
         batch_name: None,

@@ -1,4 +1,4 @@
-//! Proposes a submission and builds its response, at any feature level.
+//! Proposes a submission and builds its response.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,7 +10,6 @@ use raftq_core::rows::{RowReader, batches::BatchOwners};
 use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{
     applied::CommandResponse,
-    command::Command,
     ids::JobId,
     job::{Spec, dependency::group_dependencies},
     refusal::Refusal,
@@ -28,16 +27,12 @@ const RESULT_BYTES: usize = 64;
 /// The number of awaited groups that are checked for the jobs of other users.
 const AWAITED_GROUPS_MAX: usize = 16;
 
-/// Builds the command for a submission.
-pub type CommandBuilder = fn(Submission) -> Command;
-
 /// A committed submission.
 pub struct SubmittedJobs {
-    /// The log index of the last result.
-    pub index: u64,
-    pub results: Vec<SubmitResult>,
+    index: u64,
+    results: Vec<SubmitResult>,
     /// The specs that have a unique key, by position.
-    pub keyed_specs: Vec<Option<Arc<Spec>>>,
+    keyed_specs: Vec<Option<Arc<Spec>>>,
     limits: RequestedLimits,
     long_command_queues: BTreeSet<Arc<str>>,
     /// The position of the first job that depends on each group.
@@ -47,11 +42,7 @@ pub struct SubmittedJobs {
 }
 
 /// Submits the jobs, whose environments must already be stored.
-pub async fn propose(
-    call: &ApiRequest,
-    submission: Submission,
-    build: CommandBuilder,
-) -> Result<SubmittedJobs, ApiError> {
+pub async fn propose(call: &ApiRequest, submission: Submission) -> Result<SubmittedJobs, ApiError> {
     // The proposal consumes the submission, so first keep what the response needs.
     let is_single_job = submission.lone;
     let is_resubmission = submission.once;
@@ -61,7 +52,7 @@ pub async fn propose(
         submission.jobs.iter().flatten().filter_map(|spec| long_commands::queue_of(spec)).collect();
     let callbacks = first_callbacks(&submission);
 
-    let committed = propose_or_inline(call, submission, build).await?;
+    let committed = propose_or_inline(call, submission).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
     let results = results.into_iter().map(Into::into).collect();
     Ok(SubmittedJobs {
@@ -198,39 +189,25 @@ async fn pool_warnings(call: &ApiRequest, index: u64, queues: &BTreeSet<Arc<str>
 
 /// New environments can evict environments that no job refers to yet. If that happened to an environment of this
 /// submission, the jobs are resubmitted with the environment inlined in each spec.
-async fn propose_or_inline(
-    call: &ApiRequest,
-    mut submission: Submission,
-    build: CommandBuilder,
-) -> Result<CommittedResponse, ApiError> {
+async fn propose_or_inline(call: &ApiRequest, mut submission: Submission) -> Result<CommittedResponse, ApiError> {
     if submission.environments.is_empty() {
-        return propose_once(call, submission, build).await;
+        return propose_once(call, submission).await;
     }
 
-    match propose_once(call, submission.clone(), build).await {
+    match propose_once(call, submission.clone()).await {
         Err(ApiError::Rejected(Refusal::EnvironmentGone)) => {
             let environments = std::mem::take(&mut submission.environments);
-            propose_once(call, inline_environments(submission, environments).await?, build).await
+            propose_once(call, inline_environments(submission, environments).await?).await
         }
         outcome => outcome,
     }
 }
 
-async fn propose_once(
-    call: &ApiRequest,
-    submission: Submission,
-    build: CommandBuilder,
-) -> Result<CommittedResponse, ApiError> {
+async fn propose_once(call: &ApiRequest, submission: Submission) -> Result<CommittedResponse, ApiError> {
     // Waiting claims share the entry, so that a job starts after one commit instead of two.
     let claims = &call.http.waiters.claims;
     let (companions, _unclaimed_job) = claims.companions_for(submission.jobs.iter().flatten(), &call.http.node);
-    let command = build(submission);
+    let command = submission.into_command();
     call.check_level(&command)?;
     call.propose_with_companions(command, companions).await
-}
-
-/// The current [`CommandBuilder`]. With `once`, one command updates, replaces and submits the jobs.
-pub fn atomic_command(submission: Submission) -> Command {
-    let Submission { jobs, atomic, once, earlier, .. } = submission;
-    if once { Command::SubmitAgain { jobs, atomic, earlier } } else { Command::Submit { jobs, atomic } }
 }

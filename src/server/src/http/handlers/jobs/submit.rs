@@ -5,12 +5,7 @@ use std::sync::Arc;
 use raftq_api::{Submission, decode_submission, full::SubmitAnswer, run_as};
 use raftq_types::job::Origin;
 
-use super::{
-    environments::store_environments,
-    legacy,
-    submission::{atomic_command, propose},
-    unique_keys,
-};
+use super::{environments::store_environments, submission::propose, unique_keys};
 use crate::http::{
     error::ApiError,
     request::{ApiRequest, headers, params, response::JsonResult},
@@ -19,15 +14,11 @@ use crate::http::{
 /// Submits one job or a batch.
 pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     let submission = decode(&call).await?;
-    if legacy::submit::is_required(&call) {
-        return Box::pin(legacy::submit::submit(&call, submission)).await;
-    }
-
     let mut submission = unique_keys::expand_keys(&call, submission).await?;
     set_default_tenants(&mut submission);
     let submission = store_environments(&call, submission).await?;
 
-    let submitted = propose(&call, submission, atomic_command).await?;
+    let submitted = propose(&call, submission).await?;
     Ok(submitted.into_response(&call).await)
 }
 
@@ -38,9 +29,8 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
     let parent = headers::parent_job(&call.headers)?;
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
 
-    let counts_all_jobs = call.http.node.feature_level().rules().runs_own_jobs;
     for spec in submission.jobs.iter_mut().flatten() {
-        if parent.is_some() && (counts_all_jobs || !spec.groups.is_empty() || spec.names_a_group()) {
+        if parent.is_some() {
             Arc::make_mut(spec).origin = parent.map(Origin::RunningJob);
         }
         // Unique keys compare jobs as they are stored.

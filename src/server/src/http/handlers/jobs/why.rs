@@ -14,7 +14,7 @@ use crate::{
 
 pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WhyResponse> {
     let view = call.view().await?;
-    let mut result = find(&call, &view, id, &[Field::HeldBy])?;
+    let mut result = find(&call, &view, id, &[Field::WaitReasons])?;
     let redaction = call.redaction();
     call.run_reader(view, move |view| {
         let context = WhyContext::collect(view, &result.value.job, &redaction);

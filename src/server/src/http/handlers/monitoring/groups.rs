@@ -109,10 +109,8 @@ pub async fn replace_members(
     call.leader_only().await?;
 
     let command = match headers::parent_job(&call.headers)? {
-        Some(sender) if call.http.node.feature_level().rules().keyed_work_converges => {
-            Command::ReplaceMembersFromJob { group: name.into(), sender, replacements }
-        }
-        _ => Command::ReplaceMembers { group: name.into(), replacements },
+        Some(sender) => Command::ReplaceMembersFromJob { group: name.into(), sender, replacements },
+        None => Command::ReplaceMembers { group: name.into(), replacements },
     };
     call.check_level(&command)?;
 
@@ -150,9 +148,6 @@ async fn read_groups<T: Send + 'static>(
     let user = call.context.principal.clone();
     let sender = headers::parent_job(&call.headers)?;
     call.run_reader(view, move |view| {
-        if !view.with_state(|reading| reading.state().rules().group_outcomes) {
-            return Err(ApiError::new(ErrorCode::Busy, "group counts can be used once all members have been upgraded"));
-        }
         let value = query(&GroupReader { scope: scope.as_ref(), user: Some(&user), sender, now }, view);
         Ok(query_state(view, |_| value))
     })

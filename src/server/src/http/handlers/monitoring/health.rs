@@ -90,8 +90,7 @@ pub async fn check_on_this_node(
 async fn certificate_problems(call: &ApiRequest) -> Vec<HealthProblemView> {
     let node = &call.http.node;
     let tls = &call.http.tls;
-    // Older members cannot decode the question.
-    let asks_members = !tls.certificates().is_empty() && node.feature_level().rules().join_tokens;
+    let asks_members = !tls.certificates().is_empty();
     let members = node.status().members.into_iter().filter(|member| asks_members && member.reachable == Some(true));
     let reports = node.certificate_reports(&members.map(|member| member.id).collect::<Vec<_>>()).await;
     let now = WallMs(node.clock().wall_ms());
@@ -116,9 +115,6 @@ async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthPr
     let forwarded = tokio::time::timeout(LEADER_TIMEOUT, call.http.forwarder.forward(call, leader)).await;
     match forwarded {
         Ok(Ok(response)) if response.status() == StatusCode::OK => Err(ApiError::Forwarded(Box::new(response))),
-        Ok(Ok(response)) if response.status() == StatusCode::NOT_FOUND => {
-            Ok(reachability_unknown(leader, "runs an older version"))
-        }
         // A client of the admin socket is an administrator only on this node.
         Ok(Ok(response)) if response.status() == StatusCode::UNAUTHORIZED => {
             Ok(reachability_unknown(leader, "requires a token; pass a token, or use the leader's admin socket"))

@@ -53,7 +53,7 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     let request: ClaimRequest = call.decode().await?;
     let arrived_at = Instant::now();
     let wait = Duration::from_millis(request.wait_ms);
-    let offer = build_offer(&call, request.into_queue()?)?;
+    let offer = build_offer(&call, to_claim(request)?)?;
 
     let is_long_poll = !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_));
     let attempt = if is_long_poll {
@@ -88,6 +88,15 @@ pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<Wi
         return Err(ApiError::no_leader());
     }
     Ok(JsonResponse::json(&WithdrawResponse { withdrawn }))
+}
+
+/// The state machine accepts `steps` without `step_outcomes`, because stored log entries have such claims.
+pub(super) fn to_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
+    if request.steps && !request.step_outcomes {
+        let message = "this option requires `step_outcomes`; upgrade the worker's client, or send both fields";
+        return Err(ApiError::invalid("steps", message));
+    }
+    Ok(request.into_queue()?)
 }
 
 fn build_offer(call: &ApiRequest, claim: Claim) -> Result<Arc<Offer>, ApiError> {
@@ -255,10 +264,9 @@ pub(crate) async fn reply_with<A: serde::Serialize + 'static>(
     result_count: usize,
     build_response: impl FnOnce(Vec<ClaimedJob>, Capabilities) -> A + Send + 'static,
 ) -> JsonResult<A> {
-    let capabilities = Capabilities::at(call.http.node.feature_level());
     let reply = move |jobs: Vec<ClaimedJob>| {
         let list_bytes = jobs.len() * GRANT_BYTES + result_count * RESULT_BYTES;
-        JsonResponse::with_size_hint(&build_response(jobs, capabilities), list_bytes).at_index(index)
+        JsonResponse::with_size_hint(&build_response(jobs, Capabilities::ALL), list_bytes).at_index(index)
     };
     if grants.is_empty() {
         return Ok(reply(Vec::new()));

@@ -13,7 +13,7 @@ use raftq_types::{
 };
 
 use super::{
-    claim::{record_response, reply_with, rivals_of},
+    claim::{record_response, reply_with, rivals_of, to_claim},
     record_results::{self, RecordCall},
 };
 use crate::http::{
@@ -36,7 +36,7 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     let totals = parse_totals(&call.headers);
     let DecodedLeaseCalls { mut items, rejections, mut claim, outputs, finished, records } =
         call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
-    if keeps_jobs(&call) {
+    if call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true") {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
 
@@ -118,7 +118,7 @@ fn publish_outputs(call: &ApiRequest, outputs: Vec<TouchOutput>, results: &[Call
 }
 
 /// Returns the holders of the jobs with resource requests whose leases these calls end. The offers of those workers
-/// list less than will be free, and released workers never withdraw an offer.
+/// list less than will be free, and a worker does not have to withdraw an offer.
 fn workers_that_free_resources(call: &ApiRequest, items: &[command::LeaseItem]) -> BTreeSet<Box<str>> {
     if call.http.waiters.claims.count() == 0 {
         return BTreeSet::new();
@@ -156,13 +156,6 @@ impl DecodedLeaseCalls {
         let (items, rejections) = request.apart()?;
         Ok(Self { items, rejections, claim, outputs, finished, records })
     }
-}
-
-/// Returns whether to keep the jobs that a finish submits. This requires feature level 2, because members running an
-/// older version could not decode the command.
-fn keeps_jobs(call: &ApiRequest) -> bool {
-    let is_requested = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
-    is_requested && call.http.node.feature_level().rules().deferred_children
 }
 
 /// The output that a touch carries.
@@ -214,7 +207,7 @@ fn take_outputs(items: &mut [LeaseItem], totals: &OutputTotals) -> Vec<TouchOutp
 /// and would delay their results.
 fn convert_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
     match request.wait_ms {
-        0 => Ok(request.into_queue()?),
+        0 => to_claim(request),
         _ => Err(ApiError::invalid(
             "claim.wait_ms",
             "expected 0, because a claim in a lease call cannot wait; use POST /v1/claim to wait for jobs",

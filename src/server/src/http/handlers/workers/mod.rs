@@ -71,7 +71,7 @@ fn decode_request(body: &[u8]) -> Result<WorkerRequest, Refusal> {
 
 pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerRegisteredResponse> {
     let request = call.decode_with(|body| Ok(decode_request(body)?)).await?;
-    let change = request.into_queue(id.as_str().into(), call.http.node.feature_level())?;
+    let change = request.into_queue(id.as_str().into())?;
     if call.http.is_leader() {
         let now = WallMs(call.http.node.clock().wall_ms());
         call.http.node.with_state(|reading| call.http.waiters.claims.record_heartbeat(reading.state(), &id, now));

@@ -5,7 +5,7 @@ use std::ops::{Deref, DerefMut};
 use axum::http::Method;
 use raftq_api::TokenRequest;
 use raftq_common::token::Secret;
-use raftq_types::{command::Command, feature_level::FeatureLevel};
+use raftq_types::command::Command;
 use serde_json::{Value, json};
 
 use super::ExpectJson;
@@ -46,8 +46,6 @@ impl DerefMut for SecuredCluster {
 impl SecuredCluster {
     pub async fn start(size: u64) -> Self {
         let cluster = TestCluster::formed(size).await;
-        let is_newest = async || cluster.get(0, "/v1/cluster").await.ok()["feature_level"] == FeatureLevel::NEWEST.0;
-        cluster.until("the newest feature level", is_newest).await;
 
         // The API lets no anonymous client create the first token.
         let secured = Self { cluster, admin: Secret::draw() };

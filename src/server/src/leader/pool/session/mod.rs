@@ -14,7 +14,6 @@ use raftq_raft::AppliedBatch;
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse, Effect, LeaseState},
     command::{Claim, ClaimTarget, Command, LeaseItem},
-    feature_level::FeatureLevel,
     ids::JobId,
     job::{Job, LeaderTerm, Lease, OpStatus},
     refusal::Refusal,
@@ -213,15 +212,14 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
 
         // Calls that the cluster has just rejected would take the claim down with them.
-        let level = self.queue.with_state(|state, _| state.level());
         let items = if slots > 0 && self.holder.table().has_only_rejected_calls() {
             Vec::new()
         } else {
-            calls::take_lease_items(self.holder, self.options.read_spec, level)
+            calls::take_lease_items(self.holder, self.options.read_spec)
         };
 
         // The calls are taken first, because the pool prefetches only if none are left behind.
-        let claim_size = self.claim_size(slots, level);
+        let claim_size = self.claim_size(slots);
         let mut claim = (claim_size.total > 0).then(|| self.claim(claim_size));
         if let Some(claim) = &mut claim {
             self.holder.record_claim();
@@ -243,8 +241,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         self.free_slots().min(CLAIM_MAX)
     }
 
-    fn claim_size(&self, slots: u32, level: FeatureLevel) -> ClaimSize {
-        let may_prefetch = !self.must_reconcile && level.rules().prefetch && self.accepts_jobs();
+    fn claim_size(&self, slots: u32) -> ClaimSize {
+        let may_prefetch = !self.must_reconcile && self.accepts_jobs();
         let expects_work = slots > 0 || self.work_for_prefetch.should_claim();
         let prefetch = if may_prefetch && expects_work { self.holder.prefetch_capacity(self.settings.size) } else { 0 };
         ClaimSize { slots, total: slots.saturating_add(prefetch).min(CLAIM_MAX) }

@@ -155,13 +155,12 @@ impl Selection {
     /// Returns the selector for the batch that the group's name means by now.
     pub fn current_selector(&self, view: &StateView) -> JobSelector {
         let mut selector = self.selector.clone();
-        let rules = view.with_state(|reading| reading.state().rules());
 
         let Some(group) = self.selector.group.as_deref() else {
-            selector.only_current |= self.purpose == Purpose::Rerun && rules.dependencies_follow_repairs;
+            selector.only_current |= self.purpose == Purpose::Rerun;
             return selector;
         };
-        if !rules.membership_defines_batches || !self.purpose.covers_archived_members() {
+        if !self.purpose.covers_archived_members() {
             return selector;
         }
 

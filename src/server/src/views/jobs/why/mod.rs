@@ -1,7 +1,7 @@
 //! Explains why a job is not running. For a finished or suspended job, it explains the outcome and what the user can do.
 
 mod explanation;
-pub(super) mod history;
+mod history;
 pub mod limit_holders;
 pub mod obstacles;
 mod root_causes;
@@ -17,7 +17,7 @@ use raftq_types::job::Job;
 use serde_json::{Value, json};
 
 use self::obstacles::Obstacle;
-use super::{read, released_text};
+use super::read;
 use crate::views::{queues::predecessors, redaction::Redaction, stepwise::Stepwise};
 
 const PARTIAL_SEARCH: &str =
@@ -77,8 +77,8 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
     is_abandoned.then(|| predecessors::describe(worker))
 }
 
-/// Builds the explanation for a job that was read with [`Field::HeldBy`]. The result is a [`WhyResponse`] with sorted
-/// fields, as every release has sent it.
+/// Builds the explanation for a job that was read with [`Field::WaitReasons`]. The result is a [`WhyResponse`] with
+/// sorted fields.
 pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyContext, redaction: &Redaction) -> Value {
     let WhyContext { buried, buried_states, obstacles, limit_holders, silence, successor, root_causes } = context;
     parts.blocked_by.extend(buried);
@@ -86,22 +86,21 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
     redaction.redact_blockers(rows, parts);
     read::load_fields(rows, parts, &[Field::Ops, Field::Reasons]);
 
-    let why = released_text::why(parts, &obstacles).into_iter().chain(silence.clone()).collect();
     parts.wait_reasons.extend(obstacles.iter().map(Obstacle::to_view));
     let failure_limit = history::reached_failure_limit(parts);
     parts.wait_reasons.extend(failure_limit.map(|max_fails| WaitCause::MaxFails { max_fails }.into()));
     let caveat = root_causes.is_partial.then(|| PARTIAL_SEARCH.to_owned());
 
+    let mut explanation = explanation::explain(rows, parts, successor);
+    explanation.extend(limit_holders);
+    explanation.extend(silence);
+    explanation.extend(caveat);
+
     let mut response = WhyResponse::from(raftq_api::WhyResponse {
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
-        why,
-        explanation: explanation::explain(rows, parts, successor)
-            .into_iter()
-            .chain(limit_holders)
-            .chain(silence)
-            .chain(caveat)
-            .collect(),
+        why: explanation.clone(),
+        explanation,
         wait_reasons: std::mem::take(&mut parts.wait_reasons),
         ready_at: parts.ready_at.map(|at| at.0),
         version: parts.job.version.0,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{WaitCause, WaitReasonView, WorkerType};
+use raftq_api::{WaitCause, WaitReasonView};
 use raftq_core::{
     State,
     query::queue_position::{QueuePosition, Shortfall},
@@ -23,7 +23,8 @@ pub enum Obstacle {
     /// The queue is fair, and this is the job's tenant.
     TenantTurn(Option<Arc<str>>),
     Position(QueuePosition),
-    SlotsBusy(BusySlots),
+    /// This many slots could run the job, and all of them are in use.
+    SlotsBusy(u32),
     /// Running jobs use these named resources on every worker that could run the job.
     ResourcesBusy(Vec<String>),
     /// Every worker that could run the job reserves capacity for another job. Lists the job's named resources.
@@ -34,13 +35,6 @@ pub enum Obstacle {
     AvoidsGpus(String),
     /// The status that an autoscaler (`raftq runners`) reports.
     BatchSystem(String),
-}
-
-/// The slots that could run a job, all of which are in use.
-#[derive(Clone, Copy, Debug)]
-pub struct BusySlots {
-    pub slots: u32,
-    pub owner: WorkerType,
 }
 
 /// What a remote worker reports about itself.
@@ -75,7 +69,7 @@ impl Obstacle {
                 let message = if *is_cut { format!("at least {cause}") } else { cause.to_string() };
                 WaitReasonView { cause, message }
             }
-            Self::SlotsBusy(busy) => WaitCause::SlotsBusy { slots: busy.slots }.into(),
+            Self::SlotsBusy(slots) => WaitCause::SlotsBusy { slots: *slots }.into(),
             Self::ResourcesBusy(resources) => WaitCause::ResourcesBusy { resources: resources.clone() }.into(),
             Self::ReservedForOthers(resources) => WaitReasonView {
                 cause: WaitCause::ResourcesBusy { resources: resources.clone() },
@@ -134,12 +128,12 @@ pub fn is_blocked_by_paused_gpus(state: &State, job: &Job) -> bool {
 }
 
 /// Returns the slots that could run the job, if all of them are busy.
-pub fn busy_slots(state: &State, job: &Job) -> Option<BusySlots> {
-    let busy = match state.full_pool_size(job) {
-        Some(slots) if slots > 0 => BusySlots { slots, owner: WorkerType::Pool },
-        _ => BusySlots { slots: busy_remote_slots(state, job)?, owner: WorkerType::Remote },
+pub fn busy_slots(state: &State, job: &Job) -> Option<u32> {
+    let slots = match state.full_pool_size(job) {
+        Some(slots) if slots > 0 => slots,
+        _ => busy_remote_slots(state, job)?,
     };
-    (busy.slots > 0).then_some(busy)
+    (slots > 0).then_some(slots)
 }
 
 /// Returns whether a remote worker has announced that it runs such jobs. An autoscaler only starts other workers.

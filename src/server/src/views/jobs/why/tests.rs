@@ -3,25 +3,21 @@ use raftq_core::query::wait_reasons::WaitReason;
 use raftq_types::{
     command::{CancelHow, Claim, ClaimTarget, Command, PoolChange},
     ids::JobId,
-    job::Attempt,
 };
 use serde_json::json;
 
 use super::*;
-use crate::views::{
-    jobs::released_text::describe_attempt,
-    testing::{TestQueue, reader_scope},
-};
+use crate::views::testing::{TestQueue, reader_scope};
 
 fn explain(queue: &TestQueue, id: JobId, redaction: &Redaction) -> WhyResponse {
-    let mut parts = queue.job(id, &[Field::HeldBy]);
+    let mut parts = queue.job(id, &[Field::WaitReasons]);
     let context = WhyContext::collect(queue, &parts.job, redaction);
     serde_json::from_value(explain_job(queue.rows(), &mut parts, context, redaction)).expect("a valid response")
 }
 
-/// Returns the released sentences for a job as an unrestricted reader sees them.
+/// Returns the explanation of a job as an unrestricted reader sees it.
 fn explain_lines(queue: &TestQueue, id: JobId) -> Vec<String> {
-    explain(queue, id, &Redaction::default()).why
+    explain(queue, id, &Redaction::default()).explanation
 }
 
 fn causes(queue: &TestQueue, id: JobId) -> Vec<WaitCause> {
@@ -41,16 +37,16 @@ fn jobs_ahead_in_queue_are_counted() {
     let urgent = queue.submit(json!({ "kind": "y", "queue": "q", "priority": "high" }));
     let lone = queue.submit(json!({ "kind": "x", "queue": "other" }));
 
-    for (id, first) in [(last, "41 jobs of its queue go first"), (JobId(2), "2 jobs of its queue go first")] {
+    for (id, first) in [(last, "41 jobs are ahead in the queue"), (JobId(2), "2 jobs are ahead in the queue")] {
         assert!(explain_lines(&queue, id).contains(&first.to_owned()), "{:?}", explain_lines(&queue, id));
     }
     for id in [urgent, lone] {
-        assert!(!explain_lines(&queue, id).iter().any(|text| text.contains("first")), "{id}");
+        assert!(!explain_lines(&queue, id).iter().any(|text| text.contains("ahead")), "{id}");
     }
 
     queue.submit_all(&vec![spec.clone(); 1000]);
     let last = queue.submit(spec);
-    assert!(explain_lines(&queue, last).contains(&"more than 1000 jobs of its queue go first".to_owned()));
+    assert!(explain_lines(&queue, last).contains(&"at least 1000 jobs are ahead in the queue".to_owned()));
 }
 
 #[test]
@@ -60,7 +56,7 @@ fn prefetched_job_is_not_reported_as_running() {
     let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots: 0 };
 
     queue.apply(Command::Claim(Claim { pool: true, start: true, ..Claim::of("pool-1", wanted) }));
-    assert_eq!(explain_lines(&queue, job), ["the pool has it, and starts it as soon as a slot is free"]);
+    assert_eq!(explain_lines(&queue, job), ["the worker starts the job as soon as a slot is free"]);
     assert_eq!(queue.job(job, &[]).job.current_op().run_started_at(), None);
 
     let pool = |size| Command::Pool(PoolChange { size: Some(size), ..PoolChange::default() });
@@ -76,11 +72,7 @@ fn busy_slots_are_counted() {
     let mut queue = TestQueue::default();
     queue.register("w", &json!({ "slots": 2, "ttl_ms": 60_000, "metadata": { "queues": ["default"] } }));
     let jobs = queue.submit_all(&vec![json!({ "kind": "x" }); 3]);
-    for expected in [
-        "2 jobs of its queue go first",
-        "1 job of its queue goes first",
-        "all 2 slots of the workers of its queue are busy",
-    ] {
+    for expected in ["2 jobs are ahead in the queue", "1 job is ahead in the queue", "all 2 slots are busy"] {
         assert_eq!(explain_lines(&queue, jobs[2]), [expected]);
         claim(&mut queue);
     }
@@ -95,16 +87,16 @@ fn unsatisfiable_resource_request_is_reported() {
     let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64, "ram_mb": 500 } }));
     assert_eq!(
         explain_lines(&queue, id),
-        ["no known worker has what it needs", "it needs 64 cores; the largest worker has 4"]
+        ["no active worker has the requested resources", "it needs 64 cores; the largest worker has 4"]
     );
 
     let behind = queue.submit(json!({ "kind": "x", "queue": "q" }));
-    let general = "nothing holds it: it is its turn as soon as a worker asks for its queue and kind";
+    let general = "ready to run when a worker claims the job";
     assert_eq!(explain_lines(&queue, behind), [general]);
 
     queue.set_policy(&json!({ "bury_impossible": true }));
     let buried = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 65 } }));
-    let not_run = "it was not run: no known worker had what it needs (resources_impossible)";
+    let not_run = "no known worker has the requested resources";
     assert_eq!(explain_lines(&queue, buried)[..2], [not_run, "it needs 65 cores; the largest worker has 4"]);
 }
 
@@ -115,17 +107,16 @@ fn finished_job_reports_outcome_and_hint() {
                           "stderr": "reading\nno such table: t\n" });
     let success = json!({ "outcome": "success", "exit_code": 0 });
     let failed = [
-        "its last attempt failed: exit code 3 (exit_nonzero)",
-        "the last line of its standard error: no such table: t",
-        "`raftq show ID --output` shows what it wrote",
+        "the last attempt failed: exit code 3",
+        "last line of stderr: no such table: t",
+        "see the output with `raftq logs ID`",
     ];
-    let kick = "kick it to run it again: `raftq kick ID`";
-    let again = "it has ended; kick it to run it again: `raftq kick ID`";
+    let retry = "retry the job with `raftq retry ID`";
 
     for (on_failure, report, expected) in [
-        ("bury", &failure, [&failed[..], &[kick]].concat()),
-        ("error", &failure, [&failed[..], &[again]].concat()),
-        ("bury", &success, vec!["its last attempt succeeded: exit code 0", "it has ended"]),
+        ("bury", &failure, [&failed[..], &[retry]].concat()),
+        ("error", &failure, [&failed[..], &[retry]].concat()),
+        ("bury", &success, vec!["the last attempt succeeded"]),
     ] {
         let id = queue.submit(json!({ "kind": "x", "on_failure": on_failure }));
         let claimed = claim(&mut queue).unwrap();
@@ -137,12 +128,14 @@ fn finished_job_reports_outcome_and_hint() {
     let reason = || Some("not before Monday".into());
     let bury = |id| Command::Bury { ids: vec![id], reason: reason() };
     let cancel = |id| Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: reason() };
-    for (command, last) in [(&bury as &dyn Fn(JobId) -> Command, kick), (&cancel, again)] {
+    for (command, last) in
+        [(&bury as &dyn Fn(JobId) -> Command, "lift the hold with `raftq unhold ID`"), (&cancel, retry)]
+    {
         let id = queue.submit(json!({ "kind": "x", "reason": "for the report" }));
         queue.apply(command(id));
         assert_eq!(
-            explain_lines(&queue, id),
-            ["test said: not before Monday".to_owned(), last.replace("ID", &id.to_string())]
+            *explain_lines(&queue, id).last_chunk().expect("a reason and a hint"),
+            ["reason (test): not before Monday".to_owned(), last.replace("ID", &id.to_string())]
         );
     }
 }
@@ -157,8 +150,8 @@ fn retried_job_reports_previous_failure() {
     queue.finish(&claimed, &report);
 
     let sentences = explain_lines(&queue, id);
-    let failed = "its last attempt failed: exit code 3 (exit_nonzero)";
-    assert_eq!(sentences[1..], [failed, "the last line of its standard error: no such table: t"], "{sentences:?}");
+    let failed = "the last attempt failed: exit code 3";
+    assert_eq!(sentences[1..3], [failed, "last line of stderr: no such table: t"], "{sentences:?}");
 }
 
 #[test]
@@ -168,54 +161,8 @@ fn batch_system_status_from_runners_is_included() {
     queue.register("runners", &entry);
     let served = queue.submit(json!({ "kind": "x", "queue": "etl" }));
     let other = queue.submit(json!({ "kind": "x" }));
-    assert_eq!(explain_lines(&queue, served), ["runners: slurm: full"]);
+    assert_eq!(explain_lines(&queue, served), ["batch system: slurm: full"]);
     assert!(!explain_lines(&queue, other).concat().contains("slurm"));
-}
-
-#[test]
-fn results_include_known_details() {
-    let attempt = |reason: Option<&str>, exit_code, error: Option<&str>| Attempt {
-        fail_reason: reason.map(Into::into),
-        exit_code,
-        error: error.map(Into::into),
-        ..Attempt::default()
-    };
-    for (attempt, text) in [
-        (attempt(Some("exit_nonzero"), Some(3), None), "its last attempt failed: exit code 3 (exit_nonzero)"),
-        (
-            attempt(Some("not_found"), Some(127), Some("x: not found in /bin")),
-            "its last attempt failed: x: not found in /bin (not_found, exit code 127)",
-        ),
-        (
-            attempt(Some("time"), None, Some("ended by signal 15")),
-            "its last attempt failed: it was stopped at its time limit (time)",
-        ),
-        (
-            attempt(Some("ram"), None, Some("ended by signal 9")),
-            "its last attempt failed: it was stopped at its memory limit (ram)",
-        ),
-        (
-            attempt(Some("ram"), None, Some("the machine ran short of memory")),
-            "its last attempt failed: the machine ran short of memory (ram)",
-        ),
-        (
-            attempt(Some("killed"), None, Some("ended by signal 15")),
-            "its last attempt failed: somebody canceled it while it ran (killed)",
-        ),
-        (attempt(Some("lost_contact"), None, None), "its last attempt failed: lost_contact"),
-        (
-            attempt(Some("resources_impossible"), None, None),
-            "it was not run: no known worker had what it needs (resources_impossible)",
-        ),
-        (
-            attempt(Some("signal"), None, Some("ended by signal 9")),
-            "its last attempt failed: ended by signal 9 (signal)",
-        ),
-        (attempt(None, Some(0), None), "its last attempt succeeded: exit code 0"),
-        (attempt(None, None, None), "its last attempt succeeded"),
-    ] {
-        assert_eq!(describe_attempt(&attempt), text);
-    }
 }
 
 #[test]
@@ -229,10 +176,10 @@ fn function_worker_does_not_count_for_commands() {
     let mut queue = TestQueue::default();
     let command = queue.submit(json!({ "shell": "true", "queue": "far" }));
     let call = queue.submit(json!({ "kind": "mail" }));
-    let held_by = |queue: &TestQueue| [command, call].map(|id| queue.state().wait_reasons(id));
-    assert_eq!(held_by(&queue), [[WaitReason::NoWorker], [WaitReason::NoWorker]]);
+    let reasons = |queue: &TestQueue| [command, call].map(|id| queue.state().wait_reasons(id));
+    assert_eq!(reasons(&queue), [[WaitReason::NoWorker], [WaitReason::NoWorker]]);
     queue.register("w", &json!({ "kind": "python", "metadata": { "queues": ["default"], "kinds": ["mail"] } }));
-    assert_eq!(held_by(&queue), [vec![WaitReason::NoWorker], vec![]]);
+    assert_eq!(reasons(&queue), [vec![WaitReason::NoWorker], vec![]]);
 }
 
 /// Memory is learned in steps of 100 MB, and this worker has 250 MB.
@@ -363,7 +310,9 @@ fn explanation_of_failure_is_plain_text_with_retry_hint() {
         "see the output with `raftq logs 1`",
         "retry the job with `raftq retry 1`",
     ];
-    assert_eq!(explain(&queue, id, &Redaction::default()).explanation, expected);
+    let response = explain(&queue, id, &Redaction::default());
+    assert_eq!(response.explanation, expected);
+    assert_eq!(response.why, expected);
 }
 
 #[test]
@@ -373,14 +322,12 @@ fn explanation_of_replaced_failure_names_the_successor() {
     let failed = queue.submit(spec.clone());
     let claimed = claim(&mut queue).unwrap();
     queue.finish(&claimed, &json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "retryable": false }));
-    let released_lines = explain_lines(&queue, failed);
 
     queue.submit(spec);
 
     let mut response = explain(&queue, failed, &Redaction::default());
     let next_step = response.explanation.pop().expect("a next step");
     assert_eq!(next_step, "job 2 has replaced this job, so cancel this job with `raftq cancel 1`");
-    assert_eq!(response.why, released_lines);
 }
 
 #[test]
