@@ -67,7 +67,7 @@ impl From<&Refusal> for ErrorBody {
 
         // A rejection records only the status, and its stored form cannot change.
         let status = merged.get("status").and_then(Value::as_str);
-        let state = status.and_then(|status| crate::StateField::implied_by(&status.into()).state);
+        let state = status.and_then(|status| crate::JobStatus::from(status).implied_state());
         merged.extend(state.map(|state| ("state".to_owned(), json!(state))));
 
         Self { code: Cow::Borrowed(refusal.code()), message: refusal.to_string(), details: merged }

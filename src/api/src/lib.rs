@@ -18,7 +18,6 @@
 //!
 //! - `endpoints` is the table of all operations, with their paths, permissions and types.
 //! - `messages` has the request and response bodies of each route, and `error` has the error responses.
-//! - `full` lists the complete forms of the messages that have outgrown their released structs.
 //! - `spec` has the job spec as a submitter writes it, and its conversions.
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
@@ -27,7 +26,6 @@
 //! - `long_commands` has a warning that both the node and the CLI give.
 //! - `inferred_facts` interprets the reports of older workers.
 
-mod compat;
 #[doc(hidden)]
 pub mod endpoints;
 mod error;
@@ -48,8 +46,6 @@ mod tests;
 pub use crate::json::explain as explain_json;
 pub use crate::spec::exec_args::{ExecArgs, SleepArgs};
 #[doc(hidden)]
-pub use compat::*;
-#[doc(hidden)]
 pub use error::CauseDetails;
 pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
 pub use filter::text_search::Words;
@@ -58,8 +54,6 @@ pub use inferred_facts::{attempt_process_started, attempt_signal};
 #[doc(hidden)]
 pub use json::decode::FieldNameError;
 pub use json::decode::decode;
-#[doc(hidden)]
-pub use json::extended::Extended;
 pub use json::number::{Cores, Priority, parse_priority};
 pub use json::raw::raw_value;
 #[doc(hidden)]
@@ -90,7 +84,7 @@ pub use messages::cluster_status::{
     ClusterStatus, LeaderView, LevelPinView, MemberView, StateHashView, TlsPortView, TlsView, VoterChangeView,
 };
 pub use messages::demand::{DemandAnswer, DemandView};
-pub use messages::failures::{FailureGroupView, FailureSelector, FailuresResponse};
+pub use messages::failures::{FailureGroupView, FailureSelector, FailureVariant, FailuresResponse};
 #[doc(hidden)]
 pub use messages::full;
 pub use messages::groups::{
@@ -100,24 +94,17 @@ pub use messages::groups::{
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{
-    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, CancelResponse, DrainRequest, DrainView,
-    JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest,
-    QueueView, RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
+    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
+    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
+    RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
 };
-pub use messages::job_details::JobDetails;
 #[doc(hidden)]
 pub use messages::job_fields::FieldDisplay;
 pub use messages::job_fields::{Field, JobRecord, Source};
 pub use messages::job_record::{
     AttemptRecord, BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson,
 };
-#[doc(hidden)]
-pub use messages::job_state::{StateField, WithState};
 pub use messages::job_status::{JobStatus, MaybeKnown};
-pub use messages::job_view::{
-    AttemptView, BlockerView, EffectiveNeedsView, JobActionResponse, JobView, OpView, OutputView, RootCauseView,
-    WhyResponse,
-};
 pub use messages::lease_calls::{LeaseCalls, decode_leases};
 pub use messages::lease_results::{LeaseResult, LeasesAnswer};
 pub use messages::leases::{DelayLimit, LeaseItem, LeasesRequest, OutputTail};
@@ -132,14 +119,12 @@ pub use messages::queue_admin::{
     ScheduleRemovedResponse,
 };
 #[doc(hidden)]
-pub use messages::receipts::{CallExtras, LeaseCall, Receipt, ReplayState, StepBackoff};
+pub use messages::receipts::{Receipt, ReplayState, StepBackoff};
 pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]
 pub use messages::results::{ResultPage, ResultRecord};
 pub use messages::retention::{DeleteAfter, QueueRetentionView};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
-#[doc(hidden)]
-pub use messages::schedule::{ScheduleSpec, ScheduledJob};
 #[doc(hidden)]
 pub use messages::schedule_runs::ScheduleRunView;
 pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
@@ -159,6 +144,7 @@ pub use messages::submit::{
 #[doc(hidden)]
 pub use messages::title::{function_name, is_python_kind};
 pub use messages::wait_reason::{WaitCause, WaitReasonView};
+pub use messages::why::{RootCauseView, WhyResponse};
 #[doc(hidden)]
 pub use messages::workers::eviction_advice;
 pub use messages::workers::{
@@ -192,8 +178,6 @@ pub use releases::{ApiFeature, Release};
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
 #[doc(hidden)]
 pub use spec::command_key::{command_directory, revision_digest, text_digest};
-#[doc(hidden)]
-pub use spec::extras::{JobBatch, JobSpec, SpecExtras};
 pub use spec::from_model::{Patch, differences};
 pub use spec::inline_environment::write_environment;
 #[doc(hidden)]
@@ -202,3 +186,5 @@ pub use spec::redact::{hidden, hide_values};
 pub use spec::resources::{Amount, NamedResources, ResourceAmounts, to_amounts, to_requests};
 pub use spec::run_as::run_as;
 pub use spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil};
+#[doc(hidden)]
+pub use {JobParts as JobDetails, ScheduleRequest as ScheduleSpec, Spec as JobSpec, SubmitRequest as JobBatch};

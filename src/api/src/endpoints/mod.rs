@@ -55,12 +55,6 @@ pub trait Endpoint {
     }
 }
 
-/// The complete types of an operation, of which those of [`Endpoint`] are the released subsets.
-pub trait FullEndpoint: Endpoint {
-    type FullBody;
-    type FullResponse;
-}
-
 /// The parts of an [`Endpoint`] that do not depend on its types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
@@ -120,8 +114,7 @@ fn fill_path(pattern: &str, value: &dyn Display) -> String {
 /// ```
 ///
 /// The permission is `Public`, `AnyToken` or an [`AccessAction`]. The path parameter, the query and the body can be
-/// left out, and `optional_body` instead of `body` means that a request can have an empty body. A type that has
-/// outgrown its released struct is written as `Released | Complete`.
+/// left out, and `optional_body` instead of `body` means that a request can have an empty body.
 ///
 /// An entry can have `#[openapi(...)]` attributes, which describe unusual headers and statuses. They call the methods
 /// of `Operation` in `openapi/operation.rs`.
@@ -130,9 +123,9 @@ macro_rules! endpoints {
         $(#[doc = $doc:literal])+
         $(#[openapi($($detail:ident $arguments:tt),+)])*
         $name:ident $(($parameter:ty))? = $method:ident $path:literal, $permission:ident
-            $(, query: $query:ty)? $(, body: $body:ty $(| $full_body:ty)?)?
-            $(, optional_body: $optional_body:ty $(| $full_optional_body:ty)?)?
-            => $response:ty $(| $full_response:ty)?;
+            $(, query: $query:ty)? $(, body: $body:ty)?
+            $(, optional_body: $optional_body:ty)?
+            => $response:ty;
     )*})*)*) => {
         $($($(
             $(#[doc = $doc])+
@@ -155,13 +148,6 @@ macro_rules! endpoints {
                 fn path(&self) -> String {
                     endpoints!(@path self $($parameter)?)
                 }
-            }
-
-            impl super::FullEndpoint for $name {
-                type FullBody = endpoints!(@first
-                    $($($full_body,)? $body,)? $($($full_optional_body,)? $optional_body,)? ()
-                );
-                type FullResponse = endpoints!(@first $($full_response,)? $response);
             }
         )*)*)*
 
@@ -188,7 +174,6 @@ macro_rules! endpoints {
     (@permission $action:ident) => { super::Permission::Action(super::AccessAction::$action) };
     (@is_present) => { false };
     (@is_present $type:ty) => { true };
-    (@first $type:ty $(, $other:ty)*) => { $type };
     (@or_unit) => { () };
     (@or_unit $type:ty) => { $type };
     (@path $endpoint:ident) => { Self::ROUTE.path.to_owned() };

@@ -3,7 +3,7 @@
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use crate::full::BulkAnswer;
+use crate::BulkAnswer;
 
 /// A selection of jobs by their properties, and the command that it is for.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -4,7 +4,7 @@
 use super::{bodies, endpoints, join_bodies, queries};
 #[cfg(test)]
 use crate::openapi::operation::{Components, Operation};
-use crate::{self as api, JobId, full};
+use crate::{self as api, JobId};
 
 endpoints! {
     under "/v1":
@@ -17,24 +17,24 @@ endpoints! {
             error("SubmitRefusal", "An error, or the rejection of a single job."),
             request_header("raftq-parent-job", "The ID of the running job that submits these jobs.")
         )]
-        SubmitJobs = Post "/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer | full::SubmitAnswer;
+        SubmitJobs = Post "/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer;
 
         /// Lists jobs.
         ///
         /// All conditions must match. A page can be short or empty and still have a `next` cursor.
         ListJobs = Get "/jobs", ReadJobs, query: queries::JobListQuery
-            => bodies::JobListResponse | bodies::JobListResponse<full::JobRecord>;
+            => bodies::JobListResponse;
 
         /// Applies an action to many jobs.
         ///
         /// Each request changes a bounded number of jobs. Repeat the request with `after` until `next` is null. A
         /// delete without `limit` starts with the newest jobs.
-        ChangeJobs = Post "/jobs/bulk", ChangeJobs, body: api::BulkRequest => api::NamedAnswer | full::NamedAnswer;
+        ChangeJobs = Post "/jobs/bulk", ChangeJobs, body: api::BulkRequest => api::NamedAnswer;
 
         /// Submits copies of several jobs in one step.
         ///
         /// Dependencies among the jobs also apply to the copies. Other dependencies are dropped.
-        RerunJobs = Post "/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest | full::RerunJobsRequest
+        RerunJobs = Post "/jobs/rerun", ChangeJobs, body: api::RerunJobsRequest
             => api::RerunJobsResponse;
 
         /// Resolves a selection to the jobs that a command covers, and counts the matching jobs that it skips.
@@ -44,18 +44,18 @@ endpoints! {
         SelectJobs = Get "/selection", ReadJobs, query: super::SelectQuery => super::SelectResponse;
 
         /// Shows a job.
-        ShowJob(JobId) = Get "/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobRecord | full::JobRecord;
+        ShowJob(JobId) = Get "/jobs/{id}", ReadJobs, query: queries::JobQuery => api::JobRecord;
 
         /// Edits a job that no worker holds.
         ///
         /// Objects are merged field by field, and lists are replaced. Concurrent edits do not overwrite each other.
-        EditJob(JobId) = Patch "/jobs/{id}", ChangeJobs, body: bodies::EditRequest => api::JobAnswer | full::JobAnswer;
+        EditJob(JobId) = Patch "/jobs/{id}", ChangeJobs, body: bodies::EditRequest => api::JobAnswer;
 
         /// Deletes a job that no worker holds.
-        DeleteJob(JobId) = Delete "/jobs/{id}", ChangeJobs => api::JobAnswer | full::JobAnswer;
+        DeleteJob(JobId) = Delete "/jobs/{id}", ChangeJobs => api::JobAnswer;
 
         /// Explains why a job is not running, or how the job finished.
-        WhyJob(JobId) = Get "/jobs/{id}/why", ReadJobs => api::WhyResponse | full::WhyResponse;
+        WhyJob(JobId) = Get "/jobs/{id}/why", ReadJobs => api::WhyResponse;
 
         /// Returns the dependency graph around a job.
         ShowGraph(JobId) = Get "/jobs/{id}/graph", ReadJobs => bodies::JobGraph;
@@ -68,7 +68,7 @@ endpoints! {
         /// With `accept: text/event-stream`, the response is a stream of server-sent events, whose last one is `done`.
         #[openapi(request_header("last-event-id", "The same as `after`, in the form that browsers send."))]
         ReadStream(JobId) = Get "/jobs/{id}/stream", ReadJobs, query: queries::ValueStreamQuery
-            => api::StreamPage | full::StreamPage;
+            => api::StreamPage;
 
         /// Lists the steps of a job, and their children.
         ///
@@ -84,20 +84,20 @@ endpoints! {
         ///
         /// The results follow the order of the dependencies. A group contributes its finished and failed jobs.
         ListDependencies(JobId) = Get "/jobs/{id}/dependencies", ReadJobs, query: queries::PageQuery
-            => api::ResultPage | full::ResultPage;
+            => api::ResultPage;
 
         /// Sends a signal to a job.
         ///
         /// The job stores the signal until a step waits for it. `changed` is false if the job already received `key`.
         SendSignal(JobId) = Post "/jobs/{id}/signals", ChangeJobs, body: api::SignalRequest
-            => api::JobAnswer | full::JobAnswer;
+            => api::JobAnswer;
 
         /// Sends a signal to the unfinished job that has a unique key.
         ///
         /// If there is none, the request submits `job` under that key and signals it in one step, or fails with
         /// `not_found`.
         SignalByKey = Post "/signals", ChangeJobs, body: api::UniqueSignalRequest
-            => api::UniqueSignalResponse | full::UniqueSignalResponse;
+            => api::UniqueSignalResponse;
 
         /// Returns a job's output, updated live while the job runs.
         #[openapi(reads_on_leader())]
@@ -121,38 +121,38 @@ endpoints! {
 
         /// Waits until a job changes or finishes.
         WaitJob(JobId) = Get "/jobs/{id}/wait", ReadJobs, query: queries::WaitQuery
-            => bodies::WaitResponse | bodies::WaitResponse<full::JobRecord>;
+            => bodies::WaitResponse;
 
         /// Cancels a job.
         ///
         /// Canceling a running job requires `kill` or `after_op`.
         CancelJob(JobId) = Post "/jobs/{id}/cancel", ChangeJobs,
-            optional_body: api::CancelRequest => api::CancelResponse | full::JobAnswer;
+            optional_body: api::CancelRequest => api::JobAnswer;
 
         /// Retries a job that has failed or was canceled.
         ///
         /// This route also lifts a hold and ends a delay, as `kick` does.
         RetryJob(JobId) = Post "/jobs/{id}/retry", ChangeJobs, optional_body: api::RetryRequest
-            => api::JobAnswer | full::JobAnswer;
+            => api::JobAnswer;
 
         /// Requeues a job that has failed, is on hold, is delayed or was canceled.
         KickJob(JobId) = Post "/jobs/{id}/kick", ChangeJobs, optional_body: api::Nothing
-            => api::JobAnswer | full::JobAnswer;
+            => api::JobAnswer;
 
         /// Submits a copy of a job, regardless of the job's outcome.
         RerunJob(JobId) = Post "/jobs/{id}/rerun", ChangeJobs, optional_body: api::RerunRequest => api::SubmitResult;
 
         /// Hides a finished job from the default list.
         ArchiveJob(JobId) = Post "/jobs/{id}/archive", ChangeJobs, optional_body: api::Nothing
-            => api::JobAnswer | full::JobAnswer;
+            => api::JobAnswer;
 
         /// Sets the priority of the job's remaining ops.
         SetPriority(JobId) = Post "/jobs/{id}/priority", ChangeJobs, body: api::PriorityRequest
-            => api::JobAnswer | full::JobAnswer;
+            => api::JobAnswer;
 
         /// Puts a job on hold.
         BuryJob(JobId) = Post "/jobs/{id}/bury", ChangeJobs, optional_body: api::BuryRequest
-            => api::JobAnswer | full::JobAnswer;
+            => api::JobAnswer;
 
         /// Archives finished jobs by age.
         ///
@@ -187,12 +187,12 @@ endpoints! {
 
         /// Compares the rows of a table with their jobs, without changing anything.
         #[openapi(request_header("raftq-parent-job", "The ID of the running job that sends the request."))]
-        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest | full::PlanRequest
-            => super::PlanResponse | full::PlanResponse;
+        PlanRows(String) = Post "/groups/{name}/plan", Submit, body: super::PlanRequest
+            => super::PlanResponse;
 
         /// Lists the results of a group's jobs, by ID.
         ListGroupResults(String) = Get "/groups/{name}/results", ReadJobs, query: queries::PageQuery
-            => api::ResultPage | full::ResultPage;
+            => api::ResultPage;
     }
 
     "workers" {
@@ -213,7 +213,7 @@ endpoints! {
         /// Claims jobs for a worker, optionally waiting until a job is available.
         ///
         /// The lease duration counts from when the claim was sent, plus `waited_ms`.
-        Claim = Post "/claim", Work, body: api::ClaimRequest => api::ClaimAnswer | full::ClaimAnswer;
+        Claim = Post "/claim", Work, body: api::ClaimRequest => api::ClaimAnswer;
 
         /// Starts, touches, finishes, releases or buries jobs that a worker holds.
         ///
@@ -222,7 +222,7 @@ endpoints! {
             "raftq-output-bytes",
             "The total bytes that each command has written, as comma-separated LEASE:STDOUT:STDERR."
         ))]
-        UpdateLeases = Post "/leases", Work, body: api::LeasesRequest => api::LeasesAnswer | full::LeasesAnswer;
+        UpdateLeases = Post "/leases", Work, body: api::LeasesRequest => api::LeasesAnswer;
 
         /// Lists the steps that the holder of a lease must replay.
         ///
@@ -233,7 +233,7 @@ endpoints! {
         ///
         /// The list has the jobs that the job's submitter can see.
         ListInputs(JobId) = Get "/jobs/{id}/inputs", Work, query: queries::LeasedPageQuery
-            => api::ResultPage | full::ResultPage;
+            => api::ResultPage;
 
         /// Makes a worker's waiting claims return immediately.
         ///
@@ -246,7 +246,7 @@ endpoints! {
         WatchStops(String) = Get "/workers/{id}/stops", Work, query: queries::StopsQuery => api::StopListResponse;
 
         /// Lists the registered workers.
-        ListWorkers = Get "/workers", ReadCluster => api::WorkerListResponse | api::WorkerListResponse<full::WorkerView>;
+        ListWorkers = Get "/workers", ReadCluster => api::WorkerListResponse;
 
         /// Registers a worker, or renews a registration.
         EnterWorker(String) = Put "/workers/{id}", Work, body: api::WorkerRequest => api::WorkerRegisteredResponse;
@@ -284,7 +284,7 @@ endpoints! {
         /// Lines that differ only in numbers, IDs or addresses belong to one group. Each request examines up to
         /// 2,000 failed jobs.
         ListFailures = Get "/failures", ReadCluster, query: queries::FailuresQuery
-            => api::FailuresResponse | full::FailuresResponse;
+            => api::FailuresResponse;
 
         /// Counts jobs by queue and status.
         ListQueues = Get "/queues", ReadCluster => api::QueueList;
@@ -327,7 +327,7 @@ endpoints! {
         SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => bodies::FullPolicy;
 
         /// Returns totals, rates and learned resource usage.
-        ShowStats = Get "/stats", ReadCluster => api::StatsResponse | full::StatsResponse;
+        ShowStats = Get "/stats", ReadCluster => api::StatsResponse;
 
         /// Returns statistics for the last hour, day, week or year.
         ShowHistory = Get "/stats/history", ReadCluster, query: queries::HistoryQuery => api::HistoryResponse;
@@ -355,35 +355,35 @@ endpoints! {
     "schedules" {
         /// Lists schedules.
         ListSchedules = Get "/schedules", ReadCluster
-            => api::ScheduleListResponse | api::ScheduleListResponse<full::ScheduleView>;
+            => api::ScheduleListResponse;
 
         /// Returns a schedule with its spec and next occurrences.
         ShowSchedule(String) = Get "/schedules/{name}", ReadCluster,
-            query: queries::ScheduleQuery => api::ScheduleView | full::ScheduleView;
+            query: queries::ScheduleQuery => api::ScheduleView;
 
         /// Creates or replaces a schedule.
         ///
         /// The history of earlier occurrences is retained.
-        AddSchedule(String) = Put "/schedules/{name}", Operate, body: api::ScheduleRequest | api::ScheduleSpec
-            => api::ScheduleView | full::ScheduleView;
+        AddSchedule(String) = Put "/schedules/{name}", Operate, body: api::ScheduleRequest
+            => api::ScheduleView;
 
         /// Removes a schedule. Jobs that the schedule submitted remain.
         RemoveSchedule(String) = Delete "/schedules/{name}", Operate => api::ScheduleRemovedResponse;
 
         /// Pauses a schedule.
         PauseSchedule(String) = Post "/schedules/{name}/pause", Operate,
-            optional_body: api::Nothing => api::ScheduleView | full::ScheduleView;
+            optional_body: api::Nothing => api::ScheduleView;
 
         /// Resumes a schedule from the current time.
         ResumeSchedule(String) = Post "/schedules/{name}/resume", Operate,
-            optional_body: api::Nothing => api::ScheduleView | full::ScheduleView;
+            optional_body: api::Nothing => api::ScheduleView;
 
         /// Submits a schedule's job now, regardless of the timing.
         RunSchedule(String) = Post "/schedules/{name}/run", Operate, optional_body: api::Nothing => api::RunAnswer;
 
         /// Submits a schedule's job for each occurrence in a past range.
         BackfillSchedule(String) = Post "/schedules/{name}/backfill", Operate,
-            body: api::BackfillRequest | full::BackfillRequest => api::BackfillResponse;
+            body: api::BackfillRequest => api::BackfillResponse;
 
         /// Replaces the schedules and limits that an application has declared.
         ///

@@ -9,7 +9,7 @@ use serde_json::{Number, Value};
 
 use super::grammar::{Literal, Operator};
 use crate::{
-    full::Field,
+    Field,
     messages::field_type::{FieldType, ValueKind},
     parse_priority, statuses_meant,
 };

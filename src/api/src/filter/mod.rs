@@ -33,14 +33,13 @@ use self::{
     field_types::{TypedField, parse_number},
     grammar::{Literal, Operator, ParsedExpression},
 };
-use crate::{full::Field, near};
+use crate::{Field, near};
 
 /// A parsed expression.
 #[derive(Clone, Debug)]
 pub struct Filter {
     expression: Expression,
     fields: Vec<Field>,
-    released_fields: Vec<crate::Field>,
 }
 
 #[derive(Clone, Debug)]
@@ -96,8 +95,7 @@ impl Filter {
     pub fn parse_at(text: &str, times: Times<'_>) -> Result<Self, String> {
         let mut fields = BTreeSet::new();
         let expression = compile(grammar::parse(text)?, times, &mut fields)?;
-        let released_fields = fields.iter().filter_map(|field| field.to_released()).collect();
-        Ok(Self { expression, fields: fields.into_iter().collect(), released_fields })
+        Ok(Self { expression, fields: fields.into_iter().collect() })
     }
 
     /// Whether the text of a search is meant as a filter, valid or not. `DAY=1 ./load` is not.
@@ -111,14 +109,8 @@ impl Filter {
         known.contains(&field) || (rest.starts_with(' ') && near(field, &known).is_some())
     }
 
-    /// The fields that the filter needs, as far as [`crate::Field`] has them.
-    pub fn fields(&self) -> &[crate::Field] {
-        &self.released_fields
-    }
-
-    /// All fields that the filter needs.
-    #[doc(hidden)]
-    pub fn full_fields(&self) -> &[Field] {
+    /// The fields that the filter needs.
+    pub fn fields(&self) -> &[Field] {
         &self.fields
     }
 
@@ -431,7 +423,7 @@ mod tests {
     #[test]
     fn filter_on_ended_at_uses_failed_at_for_failed_job() {
         let filter = Filter::parse("ended_at > 100").unwrap();
-        assert_eq!(filter.full_fields(), [Field::EndedAt, Field::FailedAt]);
+        assert_eq!(filter.fields(), [Field::EndedAt, Field::FailedAt]);
         assert!(filter.fits(&json!({ "ended_at": null, "failed_at": 150 })));
         assert!(!filter.fits(&json!({ "ended_at": null, "failed_at": null })));
     }
@@ -506,7 +498,7 @@ mod tests {
     #[test]
     fn filter_lists_referenced_fields() {
         let filter = Filter::parse("needs.cores > 1 and name = x or name = y").unwrap();
-        assert_eq!(filter.full_fields(), [Field::Name, Field::Needs]);
+        assert_eq!(filter.fields(), [Field::Name, Field::Needs]);
     }
 
     #[test]

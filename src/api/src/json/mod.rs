@@ -8,7 +8,6 @@
 pub mod big_numbers;
 pub mod decode;
 mod diagnostics;
-pub(crate) mod extended;
 pub mod lenient_integers;
 pub(crate) mod lossy_text;
 pub mod number;

@@ -62,9 +62,9 @@ fn without_field(json: &RawValue, path: &[&Segment], name: &str) -> Option<Box<R
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::JobSpec;
+    use crate::Spec;
 
-    fn decode(text: &str) -> serde_json::Result<JobSpec> {
+    fn decode(text: &str) -> serde_json::Result<Spec> {
         ignore(&mut serde_json::Deserializer::from_str(text))
     }
 

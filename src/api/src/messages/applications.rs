@@ -13,7 +13,7 @@ use serde_json::Value;
 
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{PauseRequest, ScheduleSpec, json::object};
+use crate::{PauseRequest, ScheduleRequest, json::object};
 
 /// Everything that an application declares.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -23,7 +23,7 @@ pub struct DeployRequest {
     /// The schedules by name, without `if_absent` and `unless_deployed`.
     #[serde(deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(with = "BTreeMap<Arc<str>, crate::ScheduleRequest>"))]
-    pub schedules: BTreeMap<Arc<str>, ScheduleSpec>,
+    pub schedules: BTreeMap<Arc<str>, ScheduleRequest>,
     /// The limit groups by name. Each has a concurrency limit such as `4`, a rate such as `50/s`, or a list with both.
     #[serde(deserialize_with = "object::or_absent")]
     pub limits: BTreeMap<Arc<str>, DeclaredLimitSpec>,

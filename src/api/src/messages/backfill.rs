@@ -4,23 +4,21 @@ use serde::{Deserialize, Serialize};
 
 use crate::JobId;
 
-super::messages! {
-    /// Submits a schedule's job for each of its occurrences in a past range.
-    #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(deny_unknown_fields)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backfill"))]
-    pub struct BackfillRequest {
-        /// The start of the range, in milliseconds since 1970.
-        pub from: u64,
-        /// The end of the range, which includes this time.
-        pub to: u64,
-        /// Only lists the occurrences.
-        #[serde(default)]
-        pub dry_run: bool,
-    } adds {
-        /// Selects only the occurrences that have no run, or whose newest run has failed or was canceled.
-        pub missing: Option<bool>,
-    }
+/// Submits a schedule's job for each of its occurrences in a past range.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Backfill"))]
+pub struct BackfillRequest {
+    /// The start of the range, in milliseconds since 1970.
+    pub from: u64,
+    /// The end of the range, which includes this time.
+    pub to: u64,
+    /// Only lists the occurrences.
+    #[serde(default)]
+    pub dry_run: bool,
+    /// Selects only the occurrences that have no run, or whose newest run has failed or was canceled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing: Option<bool>,
 }
 
 /// The runs of a backfill, oldest first.

@@ -193,88 +193,93 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
     })
 }
 
-super::messages! {
-    use crate::full::JobBrief;
+/// The results of one chunk, counted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+pub struct BulkAnswer {
+    /// The number of selected jobs.
+    pub matched: u64,
+    pub changed: u64,
+    /// The number of jobs that needed no change.
+    pub unchanged: u64,
+    pub refused: u64,
+    /// The first 100 rejections.
+    pub refusals: Vec<BulkRefusal>,
+    /// For `retry`: the number of selected jobs that were skipped because they are on hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_on_hold: Option<u64>,
+    /// For a dry run: the number of selected jobs that the action would change. Older nodes omit this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub would_change: Option<u64>,
+    /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<JobId>,
+    /// The `after` field for the next request, or null at the end.
+    pub next: Option<String>,
+    /// For a dry run of `delete`: the number of workflows that have started and not finished, and that would be
+    /// deleted without their compensation. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub started_workflows: Option<u64>,
+    /// For `retry`: the number of selected jobs that were skipped because a parent workflow has received
+    /// their failure. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_children: Option<u64>,
+    /// For `cancel`: the number of selected workflows that have started, and that it stops without any
+    /// compensation. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uncompensated_workflows: Option<u64>,
+    /// For `retry` and `delete` without `limit`: the number of matching jobs that were skipped because they are
+    /// archived. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_archived: Option<u64>,
+    /// For `retry` without `limit`, states or statuses: the number of matching jobs that were skipped because they
+    /// have finished as failed or canceled. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_finished: Option<u64>,
+    /// For `retry`: the number of selected jobs that were skipped because another job has taken their place.
+    /// Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_replaced: Option<u64>,
+    /// For `retry` without states or statuses: the number of selected jobs that were skipped because their start
+    /// time has not come. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_scheduled: Option<u64>,
+    /// True if `skipped_archived` and `skipped_finished` are lower bounds. Otherwise omitted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_is_partial: Option<bool>,
+    /// For `delete`: the number of deleted jobs that started a workflow which goes on as another job. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub continued_workflows: Option<u64>,
+    /// For a dry run: the number of selected jobs for which the action would be rejected. Omitted if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub would_refuse: Option<u64>,
+}
 
-    /// The results of one chunk, counted.
-    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
-    pub struct BulkAnswer {
-        /// The number of selected jobs.
-        pub matched: u64,
-        pub changed: u64,
-        /// The number of jobs that needed no change.
-        pub unchanged: u64,
-        pub refused: u64,
-        /// The first 100 rejections.
-        pub refusals: Vec<BulkRefusal>,
-        /// For `retry`: the number of selected jobs that were skipped because they are on hold.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub skipped_on_hold: Option<u64>,
-        /// For a dry run: the number of selected jobs that the action would change. Older nodes omit this field.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub would_change: Option<u64>,
-        /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub dependents: Vec<JobId>,
-        /// The `after` field for the next request, or null at the end.
-        pub next: Option<String>,
-    } adds {
-        /// For a dry run of `delete`: the number of workflows that have started and not finished, and that would be
-        /// deleted without their compensation. Omitted if 0.
-        pub started_workflows: Option<u64>,
-        /// For `retry`: the number of selected jobs that were skipped because a parent workflow has received
-        /// their failure. Omitted if 0.
-        pub skipped_children: Option<u64>,
-        /// For `cancel`: the number of selected workflows that have started, and that it stops without any
-        /// compensation. Omitted if 0.
-        pub uncompensated_workflows: Option<u64>,
-        /// For `retry` and `delete` without `limit`: the number of matching jobs that were skipped because they are
-        /// archived. Omitted if 0.
-        pub skipped_archived: Option<u64>,
-        /// For `retry` without `limit`, states or statuses: the number of matching jobs that were skipped because they
-        /// have finished as failed or canceled. Omitted if 0.
-        pub skipped_finished: Option<u64>,
-        /// For `retry`: the number of selected jobs that were skipped because another job has taken their place.
-        /// Omitted if 0.
-        pub skipped_replaced: Option<u64>,
-        /// For `retry` without states or statuses: the number of selected jobs that were skipped because their start
-        /// time has not come. Omitted if 0.
-        pub skipped_scheduled: Option<u64>,
-        /// True if `skipped_archived` and `skipped_finished` are lower bounds. Otherwise omitted.
-        pub skipped_is_partial: Option<bool>,
-        /// For `delete`: the number of deleted jobs that started a workflow which goes on as another job. Omitted if 0.
-        pub continued_workflows: Option<u64>,
-        /// For a dry run: the number of selected jobs for which the action would be rejected. Omitted if 0.
-        pub would_refuse: Option<u64>,
-    }
+/// The results of a bulk action.
+///
+/// This is the response to a request that lists job IDs. It includes a result for each job.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BulkAnswer"))]
+pub struct NamedAnswer {
+    #[serde(flatten)]
+    pub counts: BulkAnswer,
+    /// Present only if the request lists job IDs: each job's `id`, `ok`, `changed`, `job` and `error`.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(with = "Vec<schema::Object>", transform = schema::optional))]
+    pub results: Vec<BulkResult>,
+}
 
-    /// The results of a bulk action.
-    ///
-    /// This is the response to a request that lists job IDs. It includes a result for each job.
-    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "BulkAnswer"))]
-    pub struct NamedAnswer {
-        #[serde(flatten)]
-        pub counts: BulkAnswer,
-        /// Present only if the request lists job IDs: each job's `id`, `ok`, `changed`, `job` and `error`.
-        #[serde(default)]
-        #[cfg_attr(test, schemars(with = "Vec<schema::Object>", transform = schema::optional))]
-        pub results: Vec<BulkResult>,
-    }
-
-    /// The result for one job of a request that lists job IDs.
-    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-    pub struct BulkResult {
-        pub id: JobId,
-        pub ok: bool,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub changed: Option<bool>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub job: Option<JobBrief>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub error: Option<ErrorBody>,
-    }
+/// The result for one job of a request that lists job IDs.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BulkResult {
+    pub id: JobId,
+    pub ok: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<bool>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<JobBrief>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorBody>,
 }
 
 impl BulkAnswer {
@@ -294,17 +299,11 @@ pub struct BulkRefusal {
     pub message: String,
 }
 
-impl full::BulkResult {
-    pub fn new(id: JobId, result: &Result<applied::JobBrief, Refusal>) -> Self {
-        BulkResult::new(id, result).into()
-    }
-}
-
 impl BulkResult {
     pub fn new(id: JobId, result: &Result<applied::JobBrief, Refusal>) -> Self {
         match result {
             Ok(brief) => {
-                let JobAnswer { job, changed } = JobAnswer::from(*brief);
+                let JobAnswer { job, changed, .. } = JobAnswer::from(*brief);
                 Self { id, ok: true, changed: Some(changed), job: Some(job), error: None }
             }
             Err(refusal) => Self { id, ok: false, changed: None, job: None, error: Some(refusal.into()) },

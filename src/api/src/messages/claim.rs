@@ -248,51 +248,48 @@ impl From<command::Free> for FreeSpec {
     }
 }
 
-super::messages! {
-    use crate::ReplayState;
+/// The granted jobs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ClaimAnswer {
+    pub jobs: Vec<ClaimedJob>,
+    /// How long the claim waited. The leases count from the first try of the request plus this time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub waited_ms: Option<u64>,
+    /// What the cluster supports.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub capabilities: Capabilities,
+}
 
-    /// The granted jobs.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct ClaimAnswer {
-        pub jobs: Vec<ClaimedJob>,
-        /// How long the claim waited. The leases count from the first try of the request plus this time.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub waited_ms: Option<u64>,
-        /// What the cluster supports.
-        #[serde(default)]
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub capabilities: Capabilities,
-    }
-
-    /// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Grant"))]
-    pub struct ClaimedJob {
-        /// False if the job was not granted, and otherwise absent.
-        #[serde(default = "yes", skip_serializing_if = "is_true")]
-        pub ok: bool,
-        pub job: ClaimedSummary,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub op: Option<ClaimedOp>,
-        /// The lease ID, which each call about this job requires.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub lease: Option<LeaseId>,
-        /// The lease duration, counted from when the claim was sent, plus `waited_ms`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub lease_ms: Option<u64>,
-        /// Whether the job counts as started. Absent if false.
-        #[serde(default, skip_serializing_if = "is_false")]
-        pub started: bool,
-        /// Why the job was not granted.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub error: Option<ErrorBody>,
-    } adds {
-        /// Present if the calls of this run can have a `receipt`.
-        pub replay: Option<ReplayState>,
-        /// The schedule that submitted the job. Absent for other jobs.
-        pub schedule: Option<Arc<str>>,
-    }
+/// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Grant"))]
+pub struct ClaimedJob {
+    /// False if the job was not granted, and otherwise absent.
+    #[serde(default = "yes", skip_serializing_if = "is_true")]
+    pub ok: bool,
+    pub job: ClaimedSummary,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub op: Option<ClaimedOp>,
+    /// The lease ID, which each call about this job requires.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<LeaseId>,
+    /// The lease duration, counted from when the claim was sent, plus `waited_ms`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_ms: Option<u64>,
+    /// Whether the job counts as started. Absent if false.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub started: bool,
+    /// Why the job was not granted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorBody>,
+    /// Present if the calls of this run can have a `receipt`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replay: Option<crate::ReplayState>,
+    /// The schedule that submitted the job. Absent for other jobs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Arc<str>>,
 }
 
 /// The parts of the worker protocol that a cluster supports. An absent field means false.

@@ -82,38 +82,22 @@ macro_rules! field_type_of {
 pub(crate) use field_type_of;
 
 /// Defines structs, or an enum with struct variants, and makes their fields available to filters. A field can name
-/// another type for filters, as in `pub ended_at: Option<u64> as Option<WallMs>`. Structs have the syntax of
-/// `messages!`.
+/// another type for filters, as in `pub ended_at: Option<u64> as Option<WallMs>`.
 macro_rules! filterable {
     ($(
         $(#[$meta:meta])*
         pub struct $name:ident { $($(#[$field_meta:meta])* pub $field:ident: $type:ty $(as $filter_type:ty)?,)* }
-        $(adds { $($(#[$added_meta:meta])* pub $added:ident: $added_type:ty $(as $added_filter_type:ty)?,)* })?
-    )+) => {
-        $crate::messages::messages! {$(
-            $(#[$meta])*
-            pub struct $name { $($(#[$field_meta])* pub $field: $type,)* }
-            $(adds { $($(#[$added_meta])* pub $added: $added_type,)* })?
-        )+}
+    )+) => {$(
+        $(#[$meta])*
+        pub struct $name { $($(#[$field_meta])* pub $field: $type,)* }
 
-        $(
-            impl Filterable for full::$name {
-                fn field_type() -> FieldType {
-                    let fields = || vec![
-                        $((stringify!($field), field_type_of!($type $(, $filter_type)?)),)*
-                        $($((stringify!($added), field_type_of!($added_type $(, $added_filter_type)?)),)*)?
-                    ];
-                    FieldType::required(ValueKind::Object(fields))
-                }
+        impl Filterable for $name {
+            fn field_type() -> FieldType {
+                let fields = || vec![$((stringify!($field), field_type_of!($type $(, $filter_type)?)),)*];
+                FieldType::required(ValueKind::Object(fields))
             }
-
-            impl Filterable for $name {
-                fn field_type() -> FieldType {
-                    full::$name::field_type()
-                }
-            }
-        )+
-    };
+        }
+    )+};
     (
         $(#[$meta:meta])*
         pub enum $name:ident {$(

@@ -3,7 +3,7 @@
 //! The caller chooses the fields. Each field declares the rows that it needs ([`Field::source`]), and only those rows
 //! are read.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::{JobId, WallMs},
@@ -17,11 +17,11 @@ use serde::{
 
 use super::{
     job_actions::StatusName,
-    job_fields::{FieldDisplay, full::Field},
+    job_fields::{Field, FieldDisplay},
     op::OpDoc,
     title::title,
 };
-use crate::{JobDetails, JobState, WaitReasonView, attempt_error_line, full::BlockerRecord, json::number::to_seconds};
+use crate::{BlockerRecord, JobState, WaitReasonView, attempt_error_line, json::number::to_seconds};
 
 /// The data of one job, limited to what the client requested and what has been read so far.
 #[derive(Clone, Debug)]
@@ -45,6 +45,12 @@ pub struct JobParts {
     /// When the job's worker was last heard from.
     pub heard_at: Option<WallMs>,
     pub counts: JobCounts,
+    /// Why the job is waiting.
+    pub wait_reasons: Vec<WaitReasonView>,
+    /// The states of the jobs in `blocked_by`.
+    pub blocker_states: BTreeMap<JobId, JobState>,
+    /// The latest job of the chain, if this job has continued.
+    pub latest_continuation: Option<JobId>,
 }
 
 /// A job that another waits for.
@@ -78,59 +84,41 @@ impl JobParts {
             ready_at: None,
             heard_at: None,
             counts: JobCounts::default(),
+            wait_reasons: Vec::new(),
+            blocker_states: BTreeMap::new(),
+            latest_continuation: None,
         }
+    }
+
+    /// Selects the fields to serialize.
+    pub fn select<'a>(&'a self, fields: &'a [Field]) -> JobDoc<'a> {
+        JobDoc { parts: self, fields, similar: None }
     }
 }
 
 /// The chosen fields of a job, as JSON.
 pub struct JobDoc<'a> {
     pub(super) parts: &'a JobParts,
-    pub(super) wait_reasons: &'a [WaitReasonView],
-    blocker_states: Option<&'a BTreeMap<JobId, JobState>>,
-    pub(super) latest_continuation: Option<JobId>,
-    fields: Cow<'a, [Field]>,
+    fields: &'a [Field],
     similar: Option<u64>,
 }
 
-impl<'a> JobDoc<'a> {
-    /// Leaves `wait_reasons` empty. To include the reasons, use [`JobDetails::to_doc`].
-    pub fn new(parts: &'a JobParts, fields: &'a [crate::Field]) -> Self {
-        Self::select(parts, fields.iter().copied().map(Field::from).collect())
-    }
-
-    pub(super) fn select(parts: &'a JobParts, fields: Cow<'a, [Field]>) -> Self {
-        Self { parts, wait_reasons: &[], blocker_states: None, latest_continuation: None, fields, similar: None }
-    }
-
-    pub(super) fn with_details(self, details: &'a JobDetails) -> Self {
-        Self {
-            wait_reasons: &details.wait_reasons,
-            blocker_states: Some(&details.blocker_states),
-            latest_continuation: details.latest_continuation,
-            ..self
-        }
-    }
-
+impl JobDoc<'_> {
     pub(super) fn blockers(&self) -> Vec<BlockerRecord> {
         let records = self.parts.blocked_by.iter().map(|blocker| BlockerRecord {
             id: blocker.id,
             status: blocker.status.map(|status| status.0.into()),
-            state: self.blocker_states.and_then(|states| states.get(&blocker.id)).copied().map(Into::into),
+            state: self.parts.blocker_states.get(&blocker.id).copied().map(Into::into),
         });
         records.collect()
     }
 
-    /// Older clients get a whole job by listing every released field.
     fn is_whole(&self) -> bool {
-        self.fields.iter().filter_map(|field| field.to_released()).count() == crate::Field::ALL.len()
+        self.fields.len() == Field::ALL.len()
     }
 
     /// Returns the fields that accompany the selected ones.
     fn implied_fields(&self) -> &'static [Field] {
-        if self.is_whole() {
-            return Field::ADDED;
-        }
-
         // A client that reads the status must learn that another job continues the work.
         let has_continued = self.parts.job.continued_as().is_some();
         if has_continued && self.fields.contains(&Field::Status) {
@@ -176,7 +164,8 @@ struct FieldValue<'a> {
 
 impl FieldValue<'_> {
     fn is_omitted_null(&self) -> bool {
-        self.field.to_released().is_none() && serde_json::to_value(self).is_ok_and(|value| value.is_null())
+        self.field.display().contains(&FieldDisplay::OmitNull)
+            && serde_json::to_value(self).is_ok_and(|value| value.is_null())
     }
 
     fn is_omitted_zero(&self) -> bool {

@@ -105,58 +105,49 @@ pub struct RerunRequest {
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(extend("properties" = {})))]
 pub struct Nothing {}
 
-super::messages! {
-    /// The response to an action on one job.
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct JobAnswer {
-        pub job: JobBrief,
-        /// False if there was nothing to do.
-        pub changed: bool,
-    } adds {
-        /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
-        pub dependents: Vec<JobId>,
-        /// For a signal: the state of the job that has accepted it. A failed job reads no signal until it is retried.
-        pub state: Option<MaybeKnown<JobState>>,
-        /// For a signal: the `after` parameter with which to read the reply from the job's stream.
-        pub stream_after: Option<u64>,
-        /// For a delete: the unfinished job as which the deleted job's workflow goes on.
-        pub latest_continuation: Option<JobId>,
-    }
-
-    /// A job's status after a change.
-    #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct JobBrief {
-        pub id: JobId,
-        pub status: StatusName,
-        pub version: Index,
-    } adds {
-        /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
-        pub state: Option<MaybeKnown<JobState>>,
-    }
-}
-
-/// The response of `POST /v1/jobs/{id}/cancel`.
+/// The response to an action on one job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct CancelResponse {
-    #[serde(flatten)]
-    pub answer: JobAnswer,
-    /// The other jobs that the cancel also ends, because they depend on this job or its steps created them.
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct JobAnswer {
+    pub job: JobBrief,
+    /// False if there was nothing to do.
+    pub changed: bool,
+    /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<JobId>,
+    /// For a signal: the state of the job that has accepted it. A failed job reads no signal until it is retried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
+    /// For a signal: the `after` parameter with which to read the reply from the job's stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_after: Option<u64>,
+    /// For a delete: the unfinished job as which the deleted job's workflow goes on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub latest_continuation: Option<JobId>,
+}
+
+/// A job's status after a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct JobBrief {
+    pub id: JobId,
+    pub status: StatusName,
+    pub version: Index,
+    /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
 }
 
 impl From<applied::JobBrief> for JobAnswer {
     fn from(brief: applied::JobBrief) -> Self {
-        let job = JobBrief { id: brief.id, status: StatusName(brief.status), version: brief.version };
-        Self { job, changed: brief.changed }
-    }
-}
-
-impl From<applied::JobBrief> for full::JobAnswer {
-    fn from(brief: applied::JobBrief) -> Self {
-        JobAnswer::from(brief).into()
+        Self {
+            job: JobBrief { id: brief.id, status: StatusName(brief.status), version: brief.version, state: None },
+            changed: brief.changed,
+            dependents: Vec::new(),
+            state: None,
+            stream_after: None,
+            latest_continuation: None,
+        }
     }
 }
 

@@ -132,10 +132,10 @@ filterable! {
         #[serde(skip_serializing_if = "Vec::is_empty")]
         #[cfg_attr(test, schemars(transform = schema::optional))]
         pub gpus: Vec<String>,
-    } adds {
         /// The position in the op's whole history, from 1. Unlike `attempt`, it also counts interrupted runs, and is
         /// never reused. Absent if no worker held the job.
         #[cfg_attr(test, schemars(transform = schema::list_marker))]
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         pub run: Option<u32>,
     }
 
@@ -148,8 +148,8 @@ filterable! {
         pub id: JobId,
         /// Null if the job finished while the node built the response.
         pub status: Option<JobStatus>,
-    } adds {
         /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
         pub state: Option<MaybeKnown<JobState>>,
     }
 
@@ -195,13 +195,7 @@ filterable! {
 schema::same_as!(NeedsRecord, crate::NeedsSpec);
 
 #[cfg(test)]
-schema::same_as!(full::NeedsRecord, crate::NeedsSpec);
-
-#[cfg(test)]
 schema::same_as!(BackoffRecord, crate::Backoff);
-
-#[cfg(test)]
-schema::same_as!(full::BackoffRecord, crate::Backoff);
 
 /// A user's JSON as unparsed text, which preserves large numbers and the order of keys. `None` means null or absent.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -211,42 +205,34 @@ pub struct UserJson(pub Option<Box<RawValue>>);
 #[cfg(test)]
 schema::same_as!(UserJson, Value);
 
-/// Gives the released records and the complete records the same methods.
-macro_rules! record_methods {
-    ($job:ty, $attempt:ty) => {
-        impl $job {
-            /// Returns the last attempt that actually ran. Requires the field `ops`.
-            pub fn last_attempt(&self) -> Option<&$attempt> {
-                self.ops.iter().rev().find_map(|op| op.history.iter().rfind(|attempt| attempt.has_run()))
-            }
+impl JobRecord {
+    /// Returns the last attempt that actually ran. Requires the field `ops`.
+    pub fn last_attempt(&self) -> Option<&AttemptRecord> {
+        self.ops.iter().rev().find_map(|op| op.history.iter().rfind(|attempt| attempt.has_run()))
+    }
 
-            /// Returns the field `suspended` if this release knows its value.
-            pub fn known_suspension(&self) -> Option<Suspension> {
-                self.suspended.as_ref()?.known()
-            }
+    /// Returns the field `suspended` if this release knows its value.
+    pub fn known_suspension(&self) -> Option<Suspension> {
+        self.suspended.as_ref()?.known()
+    }
 
-            /// Returns the field `lease_phase` if this release knows its value.
-            pub fn known_lease_phase(&self) -> Option<LeasePhase> {
-                self.lease_phase.as_ref()?.known()
-            }
-        }
-
-        impl $attempt {
-            /// Returns the signal that terminated the process, even if an older node omitted the field `signal`.
-            pub fn terminating_signal(&self) -> Option<i32> {
-                self.signal.or_else(|| inferred_facts::signal(self.fail_reason.as_deref(), self.error.as_deref()))
-            }
-
-            /// Returns false for the attempt of an op after a failed op, which only copies the failure.
-            pub fn has_run(&self) -> bool {
-                self.fail_reason.as_deref() != Some(PRECEDING_OP)
-            }
-        }
-    };
+    /// Returns the field `lease_phase` if this release knows its value.
+    pub fn known_lease_phase(&self) -> Option<LeasePhase> {
+        self.lease_phase.as_ref()?.known()
+    }
 }
 
-record_methods!(JobRecord, AttemptRecord);
-record_methods!(crate::full::JobRecord, full::AttemptRecord);
+impl AttemptRecord {
+    /// Returns the signal that terminated the process, even if an older node omitted the field `signal`.
+    pub fn terminating_signal(&self) -> Option<i32> {
+        self.signal.or_else(|| inferred_facts::signal(self.fail_reason.as_deref(), self.error.as_deref()))
+    }
+
+    /// Returns false for the attempt of an op after a failed op, which only copies the failure.
+    pub fn has_run(&self) -> bool {
+        self.fail_reason.as_deref() != Some(PRECEDING_OP)
+    }
+}
 
 impl UserJson {
     /// Returns whether the value is null or absent.

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use raftq_types::job::Status;
+use raftq_types::job::{JobState, Status};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::job_actions::{StatusName, parse_status};
@@ -63,6 +63,14 @@ impl<T: schemars::JsonSchema> schemars::JsonSchema for MaybeKnown<T> {
 }
 
 impl JobStatus {
+    /// Returns the job's state if this status permits no other. A `buried` job can be failed or on hold, for example.
+    pub fn implied_state(&self) -> Option<MaybeKnown<JobState>> {
+        let is_same = |permitted: &Status| permitted.name() == self.name();
+        let mut states = JobState::ALL.into_iter().filter(|state| state.statuses().iter().any(is_same));
+        let first = states.next();
+        first.filter(|_| states.next().is_none()).map(Into::into)
+    }
+
     /// The statuses of a job that will run without a user's action.
     pub const WAITING: [Self; 3] = [Self::Queued, Self::Delayed, Self::Blocked];
     /// The statuses of a job that a worker holds.

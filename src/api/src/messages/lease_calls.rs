@@ -6,11 +6,8 @@ use raftq_types::{command, refusal::Refusal};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{claim::ClaimRequest, leases::LeaseItem, receipts::CallExtras};
-use crate::json::{decode::decode, extended::Extended, object};
-
-/// A [`crate::LeaseCall`] that is cheap to move. Each layer of the decoder would otherwise copy all of its fields.
-type BoxedCall = Extended<Box<LeaseItem>, CallExtras>;
+use super::{claim::ClaimRequest, leases::LeaseItem};
+use crate::json::{decode::decode, object};
 
 /// A decoded call.
 #[derive(Debug)]
@@ -18,20 +15,13 @@ pub struct LeaseCalls {
     /// An item that failed to decode is replaced by an empty placeholder.
     pub items: Vec<LeaseItem>,
     pub claim: Option<ClaimRequest>,
-    /// The extra fields of each item.
-    extras: Vec<CallExtras>,
     malformed: BTreeMap<usize, Refusal>,
 }
 
 impl LeaseCalls {
-    fn new(calls: Vec<BoxedCall>, claim: Option<ClaimRequest>, malformed: BTreeMap<usize, Refusal>) -> Self {
-        let mut items = Vec::with_capacity(calls.len());
-        let mut extras = Vec::with_capacity(calls.len());
-        for call in calls {
-            items.push(*call.base);
-            extras.push(call.extra);
-        }
-        Self { items, claim, extras, malformed }
+    #[expect(clippy::vec_box, reason = "the decoder boxes the items")]
+    fn new(calls: Vec<Box<LeaseItem>>, claim: Option<ClaimRequest>, malformed: BTreeMap<usize, Refusal>) -> Self {
+        Self { items: calls.into_iter().map(|call| *call).collect(), claim, malformed }
     }
 
     /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
@@ -39,13 +29,11 @@ impl LeaseCalls {
     pub fn apart(mut self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
         let mut valid = Vec::with_capacity(self.items.len());
         let mut rejected = self.malformed;
-        let mut extras = self.extras.into_iter();
         for (index, item) in self.items.iter_mut().enumerate() {
-            let extra = extras.next().unwrap_or_default();
             if rejected.contains_key(&index) {
                 continue;
             }
-            match extra.into_call(item) {
+            match item.take_call() {
                 Ok(item) => valid.push(item),
                 Err(refusal) => drop(rejected.insert(index, refusal)),
             }
@@ -60,12 +48,13 @@ impl LeaseCalls {
     }
 }
 
-/// A [`crate::LeasesRequest`] whose calls have all fields.
+/// A [`crate::LeasesRequest`] whose items are boxed. Each layer of the decoder would otherwise copy all of their fields.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct LeaseCallsRequest {
     #[serde(default, deserialize_with = "object::short_list_or_absent")]
-    items: Vec<BoxedCall>,
+    #[expect(clippy::vec_box)]
+    items: Vec<Box<LeaseItem>>,
     #[serde(default, deserialize_with = "object::optional")]
     claim: Option<ClaimRequest>,
 }
@@ -99,7 +88,7 @@ fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> Leas
     let decoded = items.into_iter().enumerate().map(|(index, item)| {
         decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
             malformed.insert(index, refusal);
-            BoxedCall::default()
+            Box::default()
         })
     });
     let items = decoded.collect();

@@ -12,23 +12,19 @@ use crate::error::ErrorBody;
 #[cfg(test)]
 use crate::openapi::schema;
 
-super::messages! {
-    use crate::full::ClaimedJob;
-
-    /// The results of lease calls.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct LeasesAnswer {
-        /// One result per item, in order.
-        pub results: Vec<LeaseResult>,
-        /// The jobs that the claim was granted, if the request had a claim.
-        #[serde(default)]
-        pub jobs: Vec<ClaimedJob>,
-        /// What the cluster supports.
-        #[serde(default)]
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub capabilities: Capabilities,
-    }
+/// The results of lease calls.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct LeasesAnswer {
+    /// One result per item, in order.
+    pub results: Vec<LeaseResult>,
+    /// The jobs that the claim was granted, if the request had a claim.
+    #[serde(default)]
+    pub jobs: Vec<ClaimedJob>,
+    /// What the cluster supports.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub capabilities: Capabilities,
 }
 
 /// The result of one call.

@@ -3,18 +3,18 @@
 //! | Subject | Modules |
 //! |---|---|
 //! | Submitting jobs | `submit`, `plan`, `rerun` |
-//! | The fields of a job | `job_fields` defines them, `job_details` is what a node reads, and `job_record` is what a client decodes |
+//! | The fields of a job | `job_fields` defines them, `job` is what a node reads, and `job_record` is what a client decodes |
 //! | Parts of a job | `job_status`, `op`, `log`, `output`, `results`, `stream`, `title`, `wait_reason` |
-//! | Responses about one job | `job`, `job_view`, `job_state` |
+//! | Responses about one job | `job`, `why` |
 //! | Changing jobs | `job_actions` for one job, `bulk` for a selection |
-//! | Running jobs | `claim`, `leases`, `lease_calls`, `lease_results`, `stops`, `workers` |
+//! | Running jobs | `claim`, `leases`, `lease_calls`, `lease_conversion`, `lease_results`, `stops`, `workers` |
 //! | Workflows | `steps`, `signals`, `receipts`, `workflow_summary` |
 //! | Schedules | `schedule`, `schedule_runs`, `backfill`, `applications` |
 //! | Queues, groups and limits | `queue_admin`, `retention`, `groups`, `limit_groups`, `settings` |
 //! | Monitoring | `stats`, `activity`, `demand`, `failures`, `health` |
 //! | The cluster | `cluster`, `cluster_changes`, `cluster_status` |
 //! | Tokens | `access`, `access_responses` |
-//! | Declaring messages | `declare` keeps a released struct frozen, `full` has the complete forms, and `field_type` has the types for filters |
+//! | The types of fields in filters | `field_type` |
 
 pub mod access;
 pub mod access_responses;
@@ -26,7 +26,6 @@ pub mod claim;
 pub mod cluster;
 pub mod cluster_changes;
 pub mod cluster_status;
-mod declare;
 pub mod demand;
 pub mod failures;
 pub mod field_type;
@@ -35,13 +34,11 @@ pub mod groups;
 pub mod health;
 pub mod job;
 pub mod job_actions;
-pub mod job_details;
 pub mod job_fields;
 pub mod job_record;
-pub mod job_state;
 pub mod job_status;
-pub mod job_view;
 pub mod lease_calls;
+mod lease_conversion;
 pub mod lease_results;
 pub mod leases;
 pub mod limit_groups;
@@ -65,8 +62,6 @@ pub mod stream;
 pub mod submit;
 pub mod title;
 pub mod wait_reason;
+pub mod why;
 pub mod workers;
 pub mod workflow_summary;
-
-use self::declare::messages;
-use crate::json::extended;

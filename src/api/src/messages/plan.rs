@@ -8,111 +8,125 @@ use serde_json::value::RawValue;
 
 use crate::{Depends, JobId};
 
-super::messages! {
-    /// Rows of a table.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[serde(deny_unknown_fields)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct PlanRequest {
-        #[cfg_attr(test, schemars(length(max = raftq_types::limits::JOBS_PER_REQUEST_MAX)))]
-        pub rows: Vec<RowVersion>,
-    } adds {
-        /// What the rows are. The default is `table`.
-        pub kind: Option<KeyKind>,
-        /// The groups that will gain a member or a new batch before these rows are submitted.
-        pub changed_groups: Vec<Arc<str>>,
-        /// The groups that will lose members. For these, `listed` includes the jobs of the runs that a backfill repeats.
-        pub pruned_groups: Vec<Arc<str>>,
-        /// Requests a page of `listed`, after this ID.
-        pub list_after: Option<JobId>,
-        /// Requests the `dependents` of these jobs. For a `pipeline`, a dependency on a group does not count.
-        pub dependents_of: Vec<JobId>,
-    }
+/// Rows of a table.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PlanRequest {
+    #[cfg_attr(test, schemars(length(max = raftq_types::limits::JOBS_PER_REQUEST_MAX)))]
+    pub rows: Vec<RowVersion>,
+    /// What the rows are. The default is `table`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kind: Option<KeyKind>,
+    /// The groups that will gain a member or a new batch before these rows are submitted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed_groups: Vec<Arc<str>>,
+    /// The groups that will lose members. For these, `listed` includes the jobs of the runs that a backfill repeats.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub pruned_groups: Vec<Arc<str>>,
+    /// Requests a page of `listed`, after this ID.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub list_after: Option<JobId>,
+    /// Requests the `dependents` of these jobs. For a `pipeline`, a dependency on a group does not count.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents_of: Vec<JobId>,
+}
 
-    /// One version of a row.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[serde(deny_unknown_fields)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct RowVersion {
-        /// The row's identity among the user's rows in the group. Without a revision, this is a job's unique key.
-        pub key: Arc<str>,
-        /// Any text that changes with what the row runs.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub revision: Option<String>,
-        /// Whether `key` is a job's unique key even if the row has a revision.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        pub is_unique_key: bool,
-        /// The row's dependencies. A job with other inputs is replaced, unless the row has neither dependencies nor a
-        /// revision.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub depends: Vec<Depends>,
-    } adds {
-        /// The name by which other rows depend on this row. In a pipeline, it is the row's identity instead of `key`.
-        pub name: Option<Box<str>>,
-        /// The row's groups. Its identity belongs to the first, which by default is the group in the path.
-        pub groups: Vec<Arc<str>>,
-    }
+/// One version of a row.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RowVersion {
+    /// The row's identity among the user's rows in the group. Without a revision, this is a job's unique key.
+    pub key: Arc<str>,
+    /// Any text that changes with what the row runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<String>,
+    /// Whether `key` is a job's unique key even if the row has a revision.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_unique_key: bool,
+    /// The row's dependencies. A job with other inputs is replaced, unless the row has neither dependencies nor a
+    /// revision.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub depends: Vec<Depends>,
+    /// The name by which other rows depend on this row. In a pipeline, it is the row's identity instead of `key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<Box<str>>,
+    /// The row's groups. Its identity belongs to the first, which by default is the group in the path.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<Arc<str>>,
+}
 
-    /// What submitting the rows with `once` would do.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct PlanResponse {
-        /// One entry per row, in order.
-        pub rows: Vec<RowPlan>,
-        /// The number of jobs in the user's current batch.
-        pub members: u64,
-        /// How many of those jobs were deleted.
-        pub deleted: u64,
-        /// Whether a user has ended that batch.
-        pub reset: bool,
-    } adds {
-        /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
-        pub in_run: Option<bool>,
-        /// The schedule whose run owns that batch, if the request is from outside the run.
-        pub other_schedule: Option<Arc<str>>,
-        /// That run's scheduled time, or else when it was triggered, in milliseconds since 1970.
-        pub run_at: Option<u64>,
-        /// Whether that run has succeeded. Omitted if false.
-        pub run_has_succeeded: Option<bool>,
-        /// Whether keyed jobs have submitted members of that batch. Omitted if false.
-        pub has_owners: Option<bool>,
-        /// The members of that batch that are of the requested `kind`, without their descendants.
-        pub listed: Vec<ExistingJob>,
-        /// The `list_after` of the next page. Omitted after the last page.
-        pub next: Option<JobId>,
-        /// The user's live jobs that can read a result of the jobs in `dependents_of`.
-        pub dependents: Vec<ExistingJob>,
-    }
+/// What submitting the rows with `once` would do.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct PlanResponse {
+    /// One entry per row, in order.
+    pub rows: Vec<RowPlan>,
+    /// The number of jobs in the user's current batch.
+    pub members: u64,
+    /// How many of those jobs were deleted.
+    pub deleted: u64,
+    /// Whether a user has ended that batch.
+    pub reset: bool,
+    /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_run: Option<bool>,
+    /// The schedule whose run owns that batch, if the request is from outside the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub other_schedule: Option<Arc<str>>,
+    /// That run's scheduled time, or else when it was triggered, in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_at: Option<u64>,
+    /// Whether that run has succeeded. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_has_succeeded: Option<bool>,
+    /// Whether keyed jobs have submitted members of that batch. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_owners: Option<bool>,
+    /// The members of that batch that are of the requested `kind`, without their descendants.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub listed: Vec<ExistingJob>,
+    /// The `list_after` of the next page. Omitted after the last page.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<JobId>,
+    /// The user's live jobs that can read a result of the jobs in `dependents_of`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub dependents: Vec<ExistingJob>,
+}
 
-    /// What submitting one row would do.
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct RowPlan {
-        pub action: RowAction,
-        /// The unique key with which to submit the row.
-        pub unique: Arc<str>,
-        /// The row's current job, or null for a new row.
-        pub id: Option<JobId>,
-        /// The index of that job.
-        pub index: Option<i64>,
-        /// Whether that job has finished.
-        pub finished: bool,
-        /// Whether that job is in the user's current batch.
-        pub member: bool,
-        /// Whether that job would be replaced if one of its inputs got a new job.
-        pub repeatable: bool,
-    } adds {
-        /// The `table` with which that job was submitted, unless it is `shared`.
-        pub table: Option<Arc<str>>,
-        /// Whether several tables have submitted that job. Omitted if false.
-        pub shared: Option<bool>,
-        /// Why that job would be replaced.
-        pub reason: Option<ReplaceReason>,
-        /// That job, if it is running, its row has changed, or other jobs might leave with it.
-        pub job: Option<Box<ExistingJob>>,
-        /// The groups that still count that job, although the row no longer names them.
-        pub former_groups: Vec<Arc<str>>,
-    }
+/// What submitting one row would do.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RowPlan {
+    pub action: RowAction,
+    /// The unique key with which to submit the row.
+    pub unique: Arc<str>,
+    /// The row's current job, or null for a new row.
+    pub id: Option<JobId>,
+    /// The index of that job.
+    pub index: Option<i64>,
+    /// Whether that job has finished.
+    pub finished: bool,
+    /// Whether that job is in the user's current batch.
+    pub member: bool,
+    /// Whether that job would be replaced if one of its inputs got a new job.
+    pub repeatable: bool,
+    /// The `table` with which that job was submitted, unless it is `shared`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub table: Option<Arc<str>>,
+    /// Whether several tables have submitted that job. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub shared: Option<bool>,
+    /// Why that job would be replaced.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<ReplaceReason>,
+    /// That job, if it is running, its row has changed, or other jobs might leave with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<Box<ExistingJob>>,
+    /// The groups that still count that job, although the row no longer names them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_groups: Vec<Arc<str>>,
 }
 
 /// A job that a submission may replace or remove.
@@ -188,12 +202,13 @@ pub enum ReplaceReason {
 }
 
 /// Whether a row keeps its job, retries its failed job, gets its first job, or gets another job.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub enum RowAction {
     Keep,
     Retry,
+    #[default]
     Add,
     Replace,
 }

@@ -16,23 +16,8 @@ use raftq_types::{
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 
-use super::{
-    extended::{Extended, extra_fields},
-    leases::LeaseItem,
-};
+use super::leases::LeaseItem;
 use crate::json::object;
-
-pub type LeaseCall = Extended<LeaseItem, CallExtras>;
-
-extra_fields! {
-    pub struct CallExtras {
-        /// For record, suspend and finish. Requires a grant with `replay`.
-        pub receipt: Option<Box<Receipt>>,
-        /// For a success without `result` and `jobs`: the job that continues the work. Requires a grant with `replay`.
-        #[cfg_attr(test, schemars(with = "Option<crate::Spec>"))]
-        pub continue_as: Option<Box<RawValue>>,
-    }
-}
 
 /// What the earlier runs of a workflow have left for this run.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -144,31 +129,31 @@ impl StepBackoff {
     }
 }
 
-impl CallExtras {
-    /// Converts a call with these fields to the core's type.
-    pub(super) fn into_call(self, item: &mut LeaseItem) -> Result<command::LeaseItem, Refusal> {
+impl LeaseItem {
+    /// Like [`LeaseItem::into_call`], without moving this large struct. What remains of the item is meaningless.
+    pub(super) fn take_call(&mut self) -> Result<command::LeaseItem, Refusal> {
         let mut modifiers = Vec::new();
 
-        if let Some(receipt) = self.receipt {
-            if !matches!(&*item.verb, "record" | "suspend" | "finish") {
+        if let Some(receipt) = self.receipt.take() {
+            if !matches!(&*self.verb, "record" | "suspend" | "finish") {
                 return Err(Refusal::invalid("receipt", "only record, suspend and finish accept receipt"));
             }
             modifiers.push(LeaseActionModifier::Receipt(Box::new(receipt.into_queue()?)));
         }
 
-        if let Some(spec) = self.continue_as {
-            if !item.is_success() || item.result.is_some() || !item.jobs.is_empty() {
+        if let Some(spec) = self.continue_as.take() {
+            if !self.is_success() || self.result.is_some() || !self.jobs.is_empty() {
                 return Err(Refusal::invalid("continue_as", "expected a success without a result and without jobs"));
             }
             modifiers.push(LeaseActionModifier::Inherit(stated_options(&spec)));
 
             // As one of the call's jobs, the spec passes the same checks as a child, and gets the same forced user.
-            item.jobs.push(spec);
+            self.jobs.push(spec);
             modifiers.push(LeaseActionModifier::Continue);
         }
 
         let continues = modifiers.contains(&LeaseActionModifier::Continue);
-        let mut call = item.take_call(modifiers)?;
+        let mut call = self.take_action(modifiers)?;
         if continues && call.action.jobs_mut().iter().flatten().any(|spec| spec.awaited().next().is_some()) {
             return Err(Refusal::invalid(
                 "continue_as.depends",

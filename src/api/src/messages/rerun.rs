@@ -7,19 +7,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::ErrorBody;
 
-super::messages! {
-    /// Submits copies of several jobs in one log entry. Dependencies among the jobs also apply to the copies.
-    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[serde(deny_unknown_fields)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RerunJobs"))]
-    pub struct RerunJobsRequest {
-        /// A job that is listed twice runs twice.
-        #[cfg_attr(test, schemars(length(min = 1, max = limits::JOBS_PER_REQUEST_MAX)))]
-        pub ids: Vec<JobId>,
-    } adds {
-        /// Only checks the jobs. The results then have no `id`.
-        pub dry_run: Option<bool>,
-    }
+/// Submits copies of several jobs in one log entry. Dependencies among the jobs also apply to the copies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RerunJobs"))]
+pub struct RerunJobsRequest {
+    /// A job that is listed twice runs twice.
+    #[cfg_attr(test, schemars(length(min = 1, max = limits::JOBS_PER_REQUEST_MAX)))]
+    pub ids: Vec<JobId>,
+    /// Only checks the jobs. The results then have no `id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dry_run: Option<bool>,
 }
 
 /// One result per requested ID, in the order of the request.

@@ -13,16 +13,13 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{declare::IntoFull, schedule_runs::ScheduleRunView, submit::encode_environment};
+use super::{schedule_runs::ScheduleRunView, submit::encode_environment};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
     error::ErrorBody,
-    json::{
-        extended::{Extended, extra_fields},
-        object, unknown_fields,
-    },
-    spec::{Spec, extras::JobSpec},
+    json::{object, unknown_fields},
+    spec::Spec,
 };
 
 /// The default time zone of a cron expression.
@@ -33,7 +30,6 @@ const TIME_ZONE_DEFAULT: &str = "UTC";
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScheduleEntry"))]
 #[cfg_attr(test, schemars(extend("required" = ["spec"])))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<super::schedule_runs::OverlapScope>))]
 pub struct ScheduleRequest {
     /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
     /// @monthly, @yearly.
@@ -67,21 +63,9 @@ pub struct ScheduleRequest {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     #[cfg_attr(test, schemars(with = "Spec"))]
     pub spec: Option<Box<Spec>>,
-}
-
-/// A schedule's definition, whose `spec` is in the extra fields instead of the base.
-pub type ScheduleSpec = Extended<ScheduleRequest, ScheduledJob>;
-
-#[cfg(test)]
-schema::same_as!(ScheduleSpec, ScheduleRequest);
-
-extra_fields! {
-    pub struct ScheduledJob {
-        #[cfg_attr(test, schemars(with = "Spec"))]
-        pub spec: Option<Box<JobSpec>>,
-        /// Whether `overlap: skip` also considers the batches of earlier runs.
-        pub whole_run: Option<bool>,
-    }
+    /// With `overlap: skip`, also skips an occurrence while the batches of an earlier run are in progress.
+    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub whole_run: bool,
 }
 
 /// A decoded definition, and the environment that has to be stored before it.
@@ -90,30 +74,15 @@ pub struct ScheduleDefinition {
     pub environment: Option<(u128, Json)>,
 }
 
-impl ScheduleSpec {
-    pub fn with_job(settings: ScheduleRequest, job: JobSpec) -> Self {
-        Self::new(
-            ScheduleRequest { spec: None, ..settings },
-            ScheduledJob { spec: Some(Box::new(job)), whole_run: None },
-        )
-    }
-
-    /// See [`ScheduleRequest::into_queue`].
-    pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
-        self.base.define(self.extra.spec.map(|spec| *spec))
-    }
-}
-
 impl ScheduleRequest {
     /// Checks the form only. The calendar checks whether the timing makes sense.
-    pub fn into_queue(mut self) -> Result<ScheduleDefinition, Refusal> {
-        let spec = self.spec.take().map(|spec| JobSpec::from(*spec));
-        self.define(spec)
-    }
+    pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
+        if self.whole_run && self.overlap != Overlap::Skip {
+            return Err(Refusal::invalid("whole_run", "requires `overlap` to be `skip`"));
+        }
 
-    fn define(&self, spec: Option<JobSpec>) -> Result<ScheduleDefinition, Refusal> {
         let timing = self.timing()?;
-        let Some(mut spec) = spec else {
+        let Some(mut spec) = self.spec else {
             return Err(Refusal::invalid("spec", "expected the spec of the schedule's jobs"));
         };
 
@@ -127,7 +96,7 @@ impl ScheduleRequest {
             timing,
             missed: self.missed,
             overlap: self.overlap,
-            whole_run: false,
+            whole_run: self.whole_run,
             paused: self.paused,
             spec: Arc::new(spec),
         };
@@ -148,63 +117,61 @@ impl ScheduleRequest {
     }
 }
 
-super::messages! {
-    use crate::JobSpec as Spec;
-
-    /// A schedule. Times are milliseconds since 1970.
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule"))]
-    pub struct ScheduleView {
-        pub name: Arc<str>,
-        /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
-        /// @monthly, @yearly.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub cron: Option<Box<str>>,
-        /// The IANA time zone of `cron`. The default is UTC.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub time_zone: Option<Box<str>>,
-        /// The interval between occurrences, instead of `cron`.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        #[cfg_attr(test, schemars(range(min = limits::SCHEDULE_EVERY_MS_MIN, max = limits::DELAY_MS_MAX)))]
-        pub every_ms: Option<u64>,
-        pub missed: Missed,
-        pub overlap: Overlap,
-        pub paused: bool,
-        /// The next occurrence. Null while the schedule is paused, and briefly after a definition.
-        pub next_at: Option<u64>,
-        /// The next few occurrences. Omitted from lists.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub next: Option<Vec<u64>>,
-        /// The outcome of the last occurrence.
-        pub last: Option<TakenView>,
-        pub last_job: Option<JobId>,
-        /// Up to 20 recent jobs that the responding node has seen, newest last.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub recent_jobs: Vec<JobId>,
-        /// The number of occurrences that submitted a job.
-        pub submitted: u64,
-        /// The number of occurrences that submitted no job.
-        pub skipped: u64,
-        /// The user that submits the schedule's jobs.
-        pub created_by: Box<str>,
-        pub created_at: u64,
-        pub defined_at: u64,
-        pub version: Index,
-        /// Warnings for the owner, such as clock skew. Omitted if empty.
-        #[serde(default, skip_serializing_if = "Vec::is_empty")]
-        pub notes: Vec<Box<str>>,
-        /// The job to submit at each occurrence. Omitted from lists.
-        #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "unknown_fields::ignore")]
-        #[cfg_attr(test, schemars(with = "Option<crate::Spec>"))]
-        pub spec: Option<Box<Spec>>,
-    } adds {
-        /// The application whose deploys own the schedule. Omitted if there is none.
-        pub application: Option<Arc<str>>,
-        /// The newest run of up to 20 latest occurrences, oldest first. A list of over 100 schedules has fewer.
-        pub runs: Option<Vec<ScheduleRunView>>,
-        /// Whether `overlap: skip` also considers the batches of earlier runs. Omitted if false.
-        pub whole_run: Option<bool>,
-    }
+/// A schedule. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Schedule"))]
+pub struct ScheduleView {
+    pub name: Arc<str>,
+    /// Minute, hour, day of the month, month, day of the week, as in a crontab. Or @hourly, @daily, @midnight, @weekly,
+    /// @monthly, @yearly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cron: Option<Box<str>>,
+    /// The IANA time zone of `cron`. The default is UTC.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<Box<str>>,
+    /// The interval between occurrences, instead of `cron`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(min = limits::SCHEDULE_EVERY_MS_MIN, max = limits::DELAY_MS_MAX)))]
+    pub every_ms: Option<u64>,
+    pub missed: Missed,
+    pub overlap: Overlap,
+    pub paused: bool,
+    /// The next occurrence. Null while the schedule is paused, and briefly after a definition.
+    pub next_at: Option<u64>,
+    /// The next few occurrences. Omitted from lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<Vec<u64>>,
+    /// The outcome of the last occurrence.
+    pub last: Option<TakenView>,
+    pub last_job: Option<JobId>,
+    /// Up to 20 recent jobs that the responding node has seen, newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub recent_jobs: Vec<JobId>,
+    /// The number of occurrences that submitted a job.
+    pub submitted: u64,
+    /// The number of occurrences that submitted no job.
+    pub skipped: u64,
+    /// The user that submits the schedule's jobs.
+    pub created_by: Box<str>,
+    pub created_at: u64,
+    pub defined_at: u64,
+    pub version: Index,
+    /// Warnings for the owner, such as clock skew. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<Box<str>>,
+    /// The job to submit at each occurrence. Omitted from lists.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "unknown_fields::ignore")]
+    #[cfg_attr(test, schemars(with = "Option<Spec>"))]
+    pub spec: Option<Box<Spec>>,
+    /// The application whose deploys own the schedule. Omitted if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub application: Option<Arc<str>>,
+    /// The newest run of up to 20 latest occurrences, oldest first. A list of over 100 schedules has fewer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runs: Option<Vec<ScheduleRunView>>,
+    /// Whether `overlap: skip` also considers the batches of earlier runs. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub whole_run: Option<bool>,
 }
 
 /// The outcome of a schedule's occurrence.
@@ -234,12 +201,6 @@ pub struct RunAnswer {
     pub id: JobId,
     /// Whether another job had the unique key, so that no job was created.
     pub existed: bool,
-}
-
-impl IntoFull<Option<Box<JobSpec>>> for Option<Box<Spec>> {
-    fn into_full(self) -> Option<Box<JobSpec>> {
-        self.map(|spec| Box::new(JobSpec::from(*spec)))
-    }
 }
 
 impl ScheduleView {
@@ -272,6 +233,9 @@ impl ScheduleView {
             version: schedule.version,
             notes: Vec::new(),
             spec: None,
+            application: None,
+            runs: None,
+            whole_run: None,
         }
     }
 }

@@ -25,13 +25,3 @@ pub struct ScheduleRunView {
     /// Whether a batch has only jobs that existed before it, apart from callbacks.
     pub reused: bool,
 }
-
-/// The setting that [`crate::ScheduledJob`] adds to a definition.
-#[cfg(test)]
-#[derive(schemars::JsonSchema)]
-#[allow(dead_code, reason = "only the schema is used")]
-pub struct OverlapScope {
-    /// With `overlap: skip`, also skips an occurrence while the batches of an earlier run are in progress. Requires
-    /// feature level 14.
-    whole_run: bool,
-}

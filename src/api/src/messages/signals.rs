@@ -18,7 +18,7 @@ use super::job_status::MaybeKnown;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    JobSpec,
+    Spec,
     json::{decode::decode, raw::validate_optional_json},
 };
 
@@ -70,26 +70,22 @@ pub struct UniqueSignalRequest {
     pub job: Option<Box<RawValue>>,
 }
 
-super::messages! {
-    /// The job that received a signal.
-    #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SignaledJob"))]
-    pub struct UniqueSignalResponse {
-        pub id: JobId,
-        /// Whether this request submitted the job.
-        pub created: bool,
-        /// False if the job had already received `key`.
-        pub changed: bool,
-    } adds {
-        /// For a signal: the state of the job that has accepted it. A failed job reads no signal until it is retried.
-        pub state: Option<MaybeKnown<JobState>>,
-        /// For a signal: the `after` parameter with which to read the reply from the job's stream.
-        pub stream_after: Option<u64>,
-    }
+/// The job that received a signal.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SignaledJob"))]
+pub struct UniqueSignalResponse {
+    pub id: JobId,
+    /// Whether this request submitted the job.
+    pub created: bool,
+    /// False if the job had already received `key`.
+    pub changed: bool,
+    /// For a signal: the state of the job that has accepted it. A failed job reads no signal until it is retried.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
+    /// For a signal: the `after` parameter with which to read the reply from the job's stream.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stream_after: Option<u64>,
 }
-
-// The complete type cannot derive this.
-impl Copy for UniqueSignalResponse {}
 
 impl UniqueSignalRequest {
     /// Converts the request to the core's type.
@@ -104,7 +100,7 @@ impl UniqueSignalRequest {
 }
 
 fn decode_job(raw: &RawValue, unique: &Arc<str>) -> Result<Arc<job::Spec>, Refusal> {
-    let mut spec = decode::<JobSpec>(raw.get().as_bytes())?;
+    let mut spec = decode::<Spec>(raw.get().as_bytes())?;
     if spec.unique.get_or_insert_with(|| unique.clone()) != unique {
         return Err(Refusal::invalid("unique", "expected the signal's unique key, or none"));
     }

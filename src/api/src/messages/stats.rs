@@ -6,40 +6,38 @@ use std::collections::BTreeMap;
 use crate::openapi::schema;
 use serde::{Deserialize, Serialize};
 
-super::messages! {
-    /// Statistics for all queues.
-    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-    #[serde(default)]
-    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Stats"))]
-    pub struct StatsResponse {
-        /// The number of buried jobs that did not fail, because they are on hold or unschedulable.
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub aside: u64,
-        /// The number of finished jobs that are not archived.
-        pub ended: u64,
-        /// The estimated time until no jobs remain. Null until the rate is known, and while no jobs are finishing.
-        pub etc_ms: Option<u64>,
-        /// The measured usage of each resource group.
-        pub learned: BTreeMap<String, LearnedNeedsView>,
-        /// The number of live jobs by status.
-        #[cfg_attr(test, schemars(with = "schema::Counts"))]
-        pub live: BTreeMap<String, u64>,
-        pub live_jobs: u64,
-        /// The number of jobs that the built-in pool is running.
-        pub pool_running: u64,
-        /// For the last minute, as observed by the responding node.
-        pub rates: RatesView,
-        /// Jobs that are not archived, by state. Older nodes omit this field.
-        #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
-        pub states: BTreeMap<String, u64>,
-        /// Since the cluster was initialized.
-        pub totals: TotalsView,
-        /// The number of registered workers.
-        pub workers: u64,
-    } adds {
-        /// How much time the node's test clock has skipped. Omitted if it has skipped none.
-        pub skipped_ms: Option<u64>,
-    }
+/// Statistics for all queues.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Stats"))]
+pub struct StatsResponse {
+    /// The number of buried jobs that did not fail, because they are on hold or unschedulable.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub aside: u64,
+    /// The number of finished jobs that are not archived.
+    pub ended: u64,
+    /// The estimated time until no jobs remain. Null until the rate is known, and while no jobs are finishing.
+    pub etc_ms: Option<u64>,
+    /// The measured usage of each resource group.
+    pub learned: BTreeMap<String, LearnedNeedsView>,
+    /// The number of live jobs by status.
+    #[cfg_attr(test, schemars(with = "schema::Counts"))]
+    pub live: BTreeMap<String, u64>,
+    pub live_jobs: u64,
+    /// The number of jobs that the built-in pool is running.
+    pub pool_running: u64,
+    /// For the last minute, as observed by the responding node.
+    pub rates: RatesView,
+    /// Jobs that are not archived, by state. Older nodes omit this field.
+    #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
+    pub states: BTreeMap<String, u64>,
+    /// Since the cluster was initialized.
+    pub totals: TotalsView,
+    /// The number of registered workers.
+    pub workers: u64,
+    /// How much time the node's test clock has skipped. Omitted if it has skipped none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skipped_ms: Option<u64>,
 }
 
 /// The measured resource usage of a resource group.

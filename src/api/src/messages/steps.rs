@@ -18,7 +18,7 @@ use super::job_status::JobStatus;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    JobSpec,
+    Spec,
     json::{decode::decode, lossy_text, object, raw::validate_optional_json},
 };
 
@@ -145,7 +145,7 @@ pub(super) fn to_new_steps(specs: Vec<StepSpec>) -> Result<NewSteps, Refusal> {
 
 /// A failed child finishes by default, because its parent handles the failure.
 fn decode_child(raw: &RawValue) -> BatchItem {
-    let mut spec = decode::<JobSpec>(raw.get().as_bytes())?;
+    let mut spec = decode::<Spec>(raw.get().as_bytes())?;
     spec.on_failure.get_or_insert(OnFailure::Error);
     spec.into_queue().map(Arc::new).map_err(Refusal::short)
 }
@@ -230,7 +230,6 @@ pub struct StepPage {
     /// In the order in which they were first recorded, or with `since`, in which they last changed.
     pub steps: Vec<StepRecord>,
     /// By step, and then by index.
-    #[serde(serialize_with = "super::job_state::serialize_children")]
     pub children: Vec<ChildRecord>,
     /// The `after` parameter for the next page, or null after the last page.
     pub next: Option<String>,
@@ -294,7 +293,6 @@ pub struct StepRecord {
 /// A job that a step waits for, with the parent's copy of its outcome.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StepChild"))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<crate::StateField>))]
 pub struct ChildRecord {
     /// The op and name of the step.
     pub op: u32,
@@ -319,6 +317,9 @@ pub struct ChildRecord {
     /// The time from the job's first start until its outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_ms: Option<u64>,
+    /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<crate::MaybeKnown<crate::JobState>>,
 }
 
 /// Why a workflow has no attempts left.

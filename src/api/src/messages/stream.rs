@@ -9,23 +9,22 @@ use serde_json::value::RawValue;
 use super::job_status::JobStatus;
 use crate::{JobState, MaybeKnown};
 
-super::messages! {
-    /// A part of a job's stream.
-    #[derive(Clone, Debug, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct StreamPage {
-        pub events: Vec<StreamEventView>,
-        /// The `after` parameter for the next read.
-        pub next: u64,
-        /// Whether the job has finished or failed, and no events follow this page.
-        pub done: bool,
-        pub status: JobStatus,
-    } adds {
-        /// The job's state.
-        pub state: Option<MaybeKnown<JobState>>,
-        /// With `done`: the job whose stream continues this one.
-        pub successor: Option<JobId>,
-    }
+/// A part of a job's stream.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StreamPage {
+    pub events: Vec<StreamEventView>,
+    /// The `after` parameter for the next read.
+    pub next: u64,
+    /// Whether the job has finished or failed, and no events follow this page.
+    pub done: bool,
+    pub status: JobStatus,
+    /// The job's state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MaybeKnown<JobState>>,
+    /// With `done`: the job whose stream continues this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<JobId>,
 }
 
 /// One event of a job's stream.

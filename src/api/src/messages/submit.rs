@@ -31,7 +31,6 @@ use crate::{
         Spec,
         command_key::revision_digest,
         exec_args::check_lengths,
-        extras::{BoxedJobSpec, JobSpec},
         inline_environment::{self, Environment},
     },
 };
@@ -132,14 +131,14 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     }
 
     let lone =
-        |spec: BoxedJobSpec| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
+        |spec: Box<Spec>| Submission { lone: true, ..Submission::of(std::iter::once(Ok(spec)), None, submitter) };
     // The first field usually tells which form it is. A batch may also begin with another field.
     if !begins_with_jobs(body)
         && let Some(spec) = decode_exact(body)
     {
         return Ok(lone(spec));
     }
-    if let Some(batch) = decode_exact::<DecodedBatch<BoxedJobSpec>>(body) {
+    if let Some(batch) = decode_exact::<DecodedBatch<Box<Spec>>>(body) {
         return Ok(Submission::from_batch(batch, Ok, submitter));
     }
 
@@ -173,11 +172,7 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
 }
 
 impl Submission {
-    fn from_batch<S>(
-        batch: DecodedBatch<S>,
-        read: impl Fn(S) -> Result<BoxedJobSpec, Refusal>,
-        submitter: &str,
-    ) -> Self {
+    fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<Box<Spec>, Refusal>, submitter: &str) -> Self {
         let specs =
             batch.jobs.into_iter().map(|job| read(job).map(|spec| with_default_policy(spec, batch.on_conflict)));
         let mut submission = Self::of(specs, batch.environment, submitter).once(batch.once);
@@ -191,7 +186,7 @@ impl Submission {
     }
 
     fn of(
-        specs: impl Iterator<Item = Result<BoxedJobSpec, Refusal>>,
+        specs: impl Iterator<Item = Result<Box<Spec>, Refusal>>,
         environment: Option<Environment>,
         submitter: &str,
     ) -> Self {
@@ -212,7 +207,7 @@ impl Submission {
                 own => own,
             };
 
-            let mut spec = spec.extra.into_model(&mut spec.base)?;
+            let mut spec = spec.take_model()?;
             spec.environment = environment;
             spec.submitted_by = Some(submitter.into());
             Ok(Arc::new(spec))
@@ -277,7 +272,7 @@ impl Submission {
 
 /// Applies the batch's conflict policy to a job that has no policy. A batch can mix jobs with and without unique keys,
 /// except with `skip_succeeded`, which promises that repeating the request runs nothing twice.
-fn with_default_policy(mut spec: BoxedJobSpec, default: Option<OnConflict>) -> BoxedJobSpec {
+fn with_default_policy(mut spec: Box<Spec>, default: Option<OnConflict>) -> Box<Spec> {
     if spec.unique.is_some() || default == Some(OnConflict::SkipSucceeded) {
         spec.on_conflict = spec.on_conflict.or(default);
     }
@@ -291,44 +286,36 @@ pub(crate) fn encode_environment(environment: &Environment) -> Result<(u128, Jso
     Ok((xxh3_128(text.as_bytes()), Json(text.into())))
 }
 
-impl JobSpec {
-    /// Checks whatever does not depend on the cluster's state.
-    pub fn check(mut self) -> Result<(), Refusal> {
-        self.base.environment.take().as_ref().map(encode_environment).transpose()?;
-        self.into_queue()?.check()
-    }
-}
-
 impl Spec {
     /// Checks whatever does not depend on the cluster's state.
-    pub fn check(self) -> Result<(), Refusal> {
-        JobSpec::from(self).check()
+    pub fn check(mut self) -> Result<(), Refusal> {
+        self.environment.take().as_ref().map(encode_environment).transpose()?;
+        self.into_queue()?.check()
     }
 }
 
 /// Decodes one spec that a finish submits.
 pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
-    decode::<JobSpec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
+    decode::<Spec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
 }
 
-super::messages! {
-    /// The response to a submission, with one result per job, in order.
-    #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-    #[cfg_attr(test, derive(schemars::JsonSchema))]
-    pub struct SubmitAnswer {
-        /// One result per job, in order.
-        pub results: Vec<SubmitResult>,
-        /// Why a single job was rejected. Absent for a list.
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        pub error: Option<ErrorBody>,
-    } adds {
-        /// Advice for people, such as that the pool may restart a long command. Omitted if empty.
-        #[cfg_attr(test, schemars(transform = schema::list_marker))]
-        pub warnings: Option<Vec<String>>,
-        /// The existing jobs among the results that have failed, so that nothing runs until someone retries them. A spec
-        /// whose `on_conflict` is explicitly `keep` is not reported. Omitted if empty.
-        pub failed_holders: Vec<JobId>,
-    }
+/// The response to a submission, with one result per job, in order.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct SubmitAnswer {
+    /// One result per job, in order.
+    pub results: Vec<SubmitResult>,
+    /// Why a single job was rejected. Absent for a list.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<ErrorBody>,
+    /// Advice for people, such as that the pool may restart a long command. Omitted if empty.
+    #[cfg_attr(test, schemars(transform = schema::list_marker))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warnings: Option<Vec<String>>,
+    /// The existing jobs among the results that have failed, so that nothing runs until someone retries them. A spec
+    /// whose `on_conflict` is explicitly `keep` is not reported. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub failed_holders: Vec<JobId>,
 }
 
 /// The result for one job of a submission.

@@ -12,77 +12,82 @@ use crate::{Cores, JobId, NamedResources, json::object};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "WorkerList"))]
 pub struct WorkerListResponse<W = WorkerView> {
-    #[cfg_attr(test, schemars(with = "Vec<full::WorkerView>"))]
+    #[cfg_attr(test, schemars(with = "Vec<WorkerView>"))]
     pub workers: Vec<W>,
     /// The names of all paused workers, including those that are not registered now. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub paused_workers: Vec<String>,
 }
 
-super::messages! {
-    /// A worker that is registered or holds a lease.
-    #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-    #[serde(default)]
-    #[cfg_attr(test, derive(Serialize, schemars::JsonSchema), schemars(rename = "Worker"))]
-    #[cfg_attr(test, schemars(transform = schema::require("resources"), transform = schema::require("last_seen_at")))]
-    pub struct WorkerView {
-        pub id: String,
-        /// `pool` for a node's pool. Other workers choose their kind.
-        #[cfg_attr(test, schemars(with = "String", transform = schema::optional))]
-        pub kind: Option<String>,
-        #[cfg_attr(test, schemars(with = "u32", transform = schema::optional))]
-        pub pid: Option<u32>,
-        /// Null for a node's pool, whose registration does not expire.
-        pub expires_in_ms: Option<u64>,
-        /// Why the worker is unhealthy, for people.
-        #[cfg_attr(test, schemars(with = "String", transform = schema::optional))]
-        pub trouble: Option<String>,
-        /// The number of jobs that the worker runs concurrently.
-        #[cfg_attr(test, schemars(with = "u32", transform = schema::optional))]
-        pub slots: Option<u32>,
-        /// The number of jobs that the worker holds.
-        pub held: u64,
-        /// Whether the worker is a node's pool.
-        ///
-        /// Older nodes omit this field and the following fields.
-        #[serde(rename = "type")]
-        #[cfg_attr(test, schemars(with = "WorkerType", transform = schema::optional))]
-        pub worker_type: Option<WorkerType>,
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub paused: bool,
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub named_resources: NamedResources,
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub unhealthy: Option<UnhealthyView>,
-        /// Empty unless the worker identifies its GPUs.
-        #[cfg_attr(test, schemars(transform = schema::optional))]
-        pub gpus: Vec<GpuView>,
-        /// The queues that the worker claims from, as far as the token can see them. Absent unless the worker declares them.
-        #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
-        pub queues: Option<Vec<String>>,
-        /// The kinds that the worker claims. Absent unless the worker declares them.
-        #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
-        pub kinds: Option<Vec<String>>,
-    } adds {
-        pub host: Option<String>,
-        pub version: Option<String>,
-        /// Null if the worker reported no resources.
-        #[cfg_attr(test, schemars(with = "Option<crate::FreeSpec>"))]
-        pub resources: Option<WorkerResourcesView>,
-        /// The worker's metadata.
-        #[cfg_attr(test, schemars(with = "schema::Object"))]
-        pub metadata: Option<serde_json::Value>,
-        /// Milliseconds since 1970.
-        #[cfg_attr(test, schemars(with = "u64"))]
-        pub last_seen_at: Option<u64>,
-        /// Present only if the worker holds leases without a registration. True if it has neither claimed a job nor
-        /// renewed a lease for 70 seconds, so that it may be dead.
-        pub silent: Option<bool>,
-        /// The jobs that a silent earlier process with this name still holds. Omitted if there are none.
-        pub abandoned_jobs: Vec<JobId>,
-        /// Present only for a pool. A pool runs jobs only while its node is the leader.
-        pub on_leader: Option<bool>,
-    }
+/// A worker that is registered or holds a lease.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(Serialize, schemars::JsonSchema), schemars(rename = "Worker"))]
+#[cfg_attr(test, schemars(transform = schema::require("resources"), transform = schema::require("last_seen_at")))]
+pub struct WorkerView {
+    pub id: String,
+    /// `pool` for a node's pool. Other workers choose their kind.
+    #[cfg_attr(test, schemars(with = "String", transform = schema::optional))]
+    pub kind: Option<String>,
+    #[cfg_attr(test, schemars(with = "u32", transform = schema::optional))]
+    pub pid: Option<u32>,
+    /// Null for a node's pool, whose registration does not expire.
+    pub expires_in_ms: Option<u64>,
+    /// Why the worker is unhealthy, for people.
+    #[cfg_attr(test, schemars(with = "String", transform = schema::optional))]
+    pub trouble: Option<String>,
+    /// The number of jobs that the worker runs concurrently.
+    #[cfg_attr(test, schemars(with = "u32", transform = schema::optional))]
+    pub slots: Option<u32>,
+    /// The number of jobs that the worker holds.
+    pub held: u64,
+    /// Whether the worker is a node's pool.
+    ///
+    /// Older nodes omit this field and the following fields.
+    #[serde(rename = "type")]
+    #[cfg_attr(test, schemars(with = "WorkerType", transform = schema::optional))]
+    pub worker_type: Option<WorkerType>,
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub paused: bool,
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub named_resources: NamedResources,
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub unhealthy: Option<UnhealthyView>,
+    /// Empty unless the worker identifies its GPUs.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub gpus: Vec<GpuView>,
+    /// The queues that the worker claims from, as far as the token can see them. Absent unless the worker declares them.
+    #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
+    pub queues: Option<Vec<String>>,
+    /// The kinds that the worker claims. Absent unless the worker declares them.
+    #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
+    pub kinds: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// Null if the worker reported no resources.
+    #[cfg_attr(test, schemars(with = "Option<crate::FreeSpec>"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resources: Option<WorkerResourcesView>,
+    /// The worker's metadata.
+    #[cfg_attr(test, schemars(with = "schema::Object"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<serde_json::Value>,
+    /// Milliseconds since 1970.
+    #[cfg_attr(test, schemars(with = "u64"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_seen_at: Option<u64>,
+    /// Present only if the worker holds leases without a registration. True if it has neither claimed a job nor
+    /// renewed a lease for 70 seconds, so that it may be dead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent: Option<bool>,
+    /// The jobs that a silent earlier process with this name still holds. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned_jobs: Vec<JobId>,
+    /// Present only for a pool. A pool runs jobs only while its node is the leader.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on_leader: Option<bool>,
 }
 
 /// One GPU of a worker.

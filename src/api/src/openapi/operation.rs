@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     CODES, ErrorEnvelope,
-    endpoints::{FullEndpoint, Method, OctetStream, Route, TextBody},
+    endpoints::{Endpoint, Method, OctetStream, Route, TextBody},
 };
 
 const READ_HEADERS: &[&str] = &["timeout", "min-index", "consistency"];
@@ -143,10 +143,10 @@ impl Operation {
     /// Describes an endpoint. The first paragraph of `doc` is the summary, and the rest is the description.
     pub fn new<E>(components: &mut Components, tag: &str, name: &str, doc: &str) -> Self
     where
-        E: FullEndpoint<Query: JsonSchema, FullBody: JsonSchema + 'static, FullResponse: JsonSchema + 'static>,
+        E: Endpoint<Query: JsonSchema, Body: JsonSchema + 'static, Response: JsonSchema + 'static>,
     {
         let doc = paragraphs(doc);
-        let success = content::<E::FullResponse>(&mut components.responses);
+        let success = content::<E::Response>(&mut components.responses);
         let mut json = json!({
             "operationId": name[..1].to_lowercase() + &name[1..],
             "tags": [tag],
@@ -156,8 +156,8 @@ impl Operation {
         if doc.len() > 1 {
             json["description"] = doc[1..].join(" ").into();
         }
-        if TypeId::of::<E::FullBody>() != TypeId::of::<()>() {
-            json["requestBody"] = json!({ "content": content::<E::FullBody>(&mut components.requests) });
+        if TypeId::of::<E::Body>() != TypeId::of::<()>() {
+            json["requestBody"] = json!({ "content": content::<E::Body>(&mut components.requests) });
         }
 
         let mut parameters = Vec::from_iter(path_parameter(E::ROUTE.path, &mut components.requests));

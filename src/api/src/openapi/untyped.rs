@@ -15,7 +15,6 @@ use crate::{
 /// Details that depend on the error code.
 #[derive(JsonSchema)]
 #[schemars(transform = schema::optional_fields, transform = schema::add_fields::<crate::CauseDetails>)]
-#[schemars(transform = schema::add_fields::<crate::StateField>)]
 pub struct ErrorDetails {
     /// `invalid`: the invalid field, parameter or header.
     field: String,
@@ -31,6 +30,8 @@ pub struct ErrorDetails {
     reason: Option<String>,
     /// `drained`: when submissions were closed, in milliseconds since 1970.
     since: i64,
+    /// The state that goes with `status`. Absent if the node cannot tell which of two states the job had.
+    state: crate::MaybeKnown<crate::JobState>,
     /// `queue_full`: the maximum number of live jobs.
     limit: i64,
     /// `key_expired`: the lowest accepted number. `gone`: the event after which all events are retained.

@@ -12,7 +12,6 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
     command_key::{Inherited, append_work_digest, edited_revision, split_key, stored_spec_key},
-    extras::JobSpec,
     limit_groups,
     resources::to_amounts,
 };
@@ -73,7 +72,7 @@ impl Patch {
         merge(&mut fields, &self.changes);
 
         let text = serde_json::to_vec(&fields).expect("JSON text encodes");
-        let new = decode::<JobSpec>(&text)?;
+        let new = decode::<Spec>(&text)?;
         let key = before.as_ref().map(|_| stored_spec_key(&new));
         let mut new = new.into_queue()?;
         if let (Some((first, before)), Some(key)) = (before, key) {
@@ -119,7 +118,7 @@ pub fn differences(new: &job::Spec, old: &job::Spec) -> Vec<Box<str>> {
 const WHEN: [&str; 2] = ["run_at_ms", "delay_ms"];
 
 fn spec_from_fields(fields: &RawFields) -> Option<Spec> {
-    serde_json::from_slice::<JobSpec>(&serde_json::to_vec(fields).ok()?).ok().map(|spec| spec.base)
+    serde_json::from_slice::<Spec>(&serde_json::to_vec(fields).ok()?).ok()
 }
 
 /// Updates a command-derived key when the command changes. Resubmitting the old command then creates a separate job,
@@ -195,7 +194,7 @@ fn patch_fields(patch: &[u8]) -> Result<RawFields, Refusal> {
 }
 
 fn stored_fields(spec: &job::Spec) -> RawFields {
-    let written = serde_json::to_vec(&JobSpec::of(spec)).expect("a spec is plain JSON");
+    let written = serde_json::to_vec(&Spec::from(spec)).expect("a spec is plain JSON");
     let mut fields: RawFields = serde_json::from_slice(&written).expect("a structure is an object");
     if spec.ops.len() == 1
         && let Some(ops) = fields.remove("ops")
@@ -252,9 +251,18 @@ impl From<&job::Spec> for Spec {
             keep_output: Some(spec.keep_output),
             grace_s: policy.grace_ms.and_then(to_seconds),
             ops: Some((0..).zip(&spec.ops).map(with_time_limit).collect()),
+            expire_ms: policy.start_deadlines_ms.get(&0).copied(),
+            later_expire_ms: later_deadlines(policy),
             ..Self::default()
         }
     }
+}
+
+/// Returns the field `later_expire_ms`.
+pub(crate) fn later_deadlines(policy: &job::RunPolicy) -> Option<Vec<Option<u64>>> {
+    let deadlines = &policy.start_deadlines_ms;
+    let last_op = deadlines.keys().next_back().filter(|op| **op > 0)?;
+    Some((1..=*last_op).map(|op| deadlines.get(&op).copied()).collect())
 }
 
 impl From<&job::OpSpec> for OpSpec {
@@ -289,9 +297,7 @@ mod tests {
     use super::*;
 
     fn stored(text: &str) -> job::Spec {
-        decode::<JobSpec>(text.as_bytes())
-            .and_then(JobSpec::into_queue)
-            .unwrap_or_else(|refusal| panic!("{text}: {refusal}"))
+        decode::<Spec>(text.as_bytes()).and_then(Spec::into_queue).unwrap_or_else(|refusal| panic!("{text}: {refusal}"))
     }
 
     fn patched(old: &job::Spec, patch: &str) -> Result<job::Spec, Refusal> {

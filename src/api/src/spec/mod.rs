@@ -8,7 +8,6 @@ pub mod command_key;
 pub mod legacy_key;
 // Small modules that several others use.
 pub mod exec_args;
-pub(crate) mod extras;
 pub mod from_model;
 pub mod inline_environment;
 mod limit_groups;
@@ -42,7 +41,6 @@ use crate::openapi::schema;
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
-#[cfg_attr(test, schemars(transform = schema::add_fields::<extras::SpecExtras>))]
 pub struct Spec {
     /// The queue from which workers claim the job.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -175,7 +173,7 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional_list")]
     #[cfg_attr(test, schemars(length(min = 1, max = limits::OPS_MAX)))]
     pub ops: Option<Vec<OpSpec>>,
-    // The remaining fields are the short form of a job with one op.
+    // The fields up to `sleep` are the short form of a job with one op.
     /// The jobs that must finish first.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::DEPENDS_MAX)))]
@@ -238,6 +236,14 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(min = 0, max = 31_536_000)))]
     pub sleep: Option<Number>,
+    /// The start deadline. The job fails with the reason `expired` if its first op still waits for an attempt this
+    /// long after the submission.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
+    pub expire_ms: Option<u64>,
+    /// Like `expire_ms`, for each op after the first. Null means that an op has no deadline.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub later_expire_ms: Option<Vec<Option<u64>>>,
 }
 
 /// One step of a job. An op has one of `argv`, `shell`, `sleep`, `body` or `kind`.

@@ -69,7 +69,7 @@ impl Spec {
     }
 
     /// Like [`Spec::into_queue`], without moving this large struct. What remains of the spec is meaningless.
-    pub(super) fn take_model(&mut self) -> Result<job::Spec, Refusal> {
+    pub(crate) fn take_model(&mut self) -> Result<job::Spec, Refusal> {
         if self.environment.is_some() {
             return Err(Refusal::invalid("environment", "can be set only in a submission or a schedule"));
         }
@@ -85,7 +85,8 @@ impl Spec {
             return Err(Refusal::invalid("depends", message));
         }
 
-        let policy = self.policy(ops.len(), time_limits_ms)?;
+        let mut policy = self.policy(ops.len(), time_limits_ms)?;
+        policy.start_deadlines_ms = self.take_deadlines(ops.len())?;
         let when = self.when()?;
         let LimitGroups { limits, rates } = limit_groups::parse(&self.limits)?;
 
@@ -135,6 +136,16 @@ impl Spec {
             Some(OnConflict::Replace | OnConflict::SkipSucceeded) => requires_key("on_conflict"),
             Some(OnConflict::Keep | OnConflict::RetryFailed | OnConflict::AddIfFailed) | None => Ok((None, false)),
         }
+    }
+
+    fn take_deadlines(&mut self, op_count: usize) -> Result<BTreeMap<u32, u64>, Refusal> {
+        let later = self.later_expire_ms.take().unwrap_or_default();
+        if later.len() >= op_count {
+            return Err(Refusal::invalid("later_expire_ms", "expected at most one entry for each op after the first"));
+        }
+
+        let deadlines = (0..).zip(std::iter::once(self.expire_ms).chain(later));
+        Ok(deadlines.filter_map(|(op, deadline_ms)| Some((op, deadline_ms?))).collect())
     }
 
     fn take_ops(&mut self) -> Result<SubmittedOps, Refusal> {

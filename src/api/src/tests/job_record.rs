@@ -9,9 +9,8 @@ use serde_json::{Value, json};
 
 use super::spec;
 use crate::{
-    Blocker, Field, JobDetails, JobDoc, JobId, JobParts, JobStatus, PRECEDING_OP, StatusName, Suspension, WallMs,
+    Blocker, Field, JobId, JobParts, JobRecord, JobStatus, PRECEDING_OP, StatusName, Suspension, WallMs,
     endpoints::WaitResponse,
-    full::{self, JobRecord},
 };
 
 /// Returns a running job that has every optional part.
@@ -73,38 +72,37 @@ fn assert_contains(decoded: &Value, written: &Value, path: &str) {
 
 #[test]
 fn decode_full_job_keeps_every_value() {
-    let written = json!(JobDoc::new(&running_job(), Field::ALL).similar(2));
+    let written = json!(running_job().select(Field::ALL).similar(2));
     assert_contains(&json!(JobRecord::deserialize(&written).unwrap()), &written, "job");
 }
 
-fn job_with_deadline() -> JobDetails {
+fn job_with_deadline() -> JobParts {
     let mut job = running_job().job;
     let spec = crate::decode_spec(br#"{"sleep": 1, "expire_ms": 5000}"#).unwrap();
     job.policy = spec.policy.clone().into();
-    JobDetails::new(job)
+    JobParts::new(job)
 }
 
 #[test]
-fn select_added_fields_writes_those_that_are_set() {
-    let fields = ["id", "expire_ms", "continued_as"].map(|name| full::Field::named(name).unwrap());
+fn select_rare_fields_writes_those_that_are_set() {
+    let fields = ["id", "expire_ms", "continued_as"].map(|name| Field::named(name).unwrap());
 
     assert_eq!(json!(job_with_deadline().select(&fields)), json!({ "id": 17, "expire_ms": 5000 }));
 }
 
 #[test]
-fn select_all_released_fields_writes_whole_job() {
+fn select_all_fields_writes_whole_job() {
     let job = job_with_deadline();
 
-    let whole = serde_json::to_string(&job.select(full::Field::ALL)).unwrap();
+    let whole = serde_json::to_string(&job.select(Field::ALL)).unwrap();
 
     assert!(whole.ends_with(r#""max_ram_mb":null,"expire_ms":5000}"#), "{whole}");
-    assert_eq!(serde_json::to_string(&job.to_doc(Field::ALL)).unwrap(), whole);
 }
 
 #[test]
 fn decode_job_without_spec_uses_defaults() {
     let parts = JobParts { spec: None, ..running_job() };
-    let job = JobRecord::deserialize(json!(JobDoc::new(&parts, Field::ALL))).unwrap();
+    let job = JobRecord::deserialize(json!(parts.select(Field::ALL))).unwrap();
     assert!(job.groups.is_empty());
     assert!(!job.keep_output);
     assert!(job.ops[0].args.is_null());

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-use crate::{Filter, endpoints::OPENAPI, full::Field};
+use crate::{Field, Filter, endpoints::OPENAPI};
 
 /// A path in a job that has no properties of its own.
 struct Leaf {

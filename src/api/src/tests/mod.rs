@@ -160,6 +160,8 @@ fn invalid_batch_member_is_rejected_individually() {
 fn submit_responses_match_golden_files() {
     use raftq_types::applied::Submitted;
     let answer = SubmitAnswer {
+        warnings: None,
+        failed_holders: Vec::new(),
         results: vec![
             Ok(Submitted { id: JobId(17), outcome: crate::SubmitOutcome::Created }).into(),
             Err(Refusal::invalid("priority", "invalid priority 'x'")).into(),

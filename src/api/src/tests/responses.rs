@@ -5,7 +5,7 @@
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
-use crate::endpoints::{self, FullEndpoint, OPENAPI, Route};
+use crate::endpoints::{self, Endpoint, OPENAPI, Route};
 
 /// Every generated object has this field, as if it came from a newer node.
 const UNKNOWN_FIELD: &str = "added_later";
@@ -13,38 +13,21 @@ const UNKNOWN_FIELD: &str = "added_later";
 /// The response types of one route.
 pub struct Decoder {
     route: Route,
-    decode_released: fn(&str) -> serde_json::Result<()>,
-    /// Decodes the complete type, and encodes it again.
+    /// Decodes the response, and encodes it again.
     round_trip: fn(&str) -> serde_json::Result<String>,
 }
 
 impl Decoder {
     pub fn of<E>() -> Self
     where
-        E: FullEndpoint<Response: DeserializeOwned, FullResponse: DeserializeOwned + Serialize>,
+        E: Endpoint<Response: DeserializeOwned + Serialize>,
     {
-        Self {
-            route: E::ROUTE,
-            decode_released: |text| serde_json::from_str::<E::Response>(text).map(drop),
-            round_trip: |text| serde_json::to_string(&serde_json::from_str::<E::FullResponse>(text)?),
-        }
+        Self { route: E::ROUTE, round_trip: |text| serde_json::to_string(&serde_json::from_str::<E::Response>(text)?) }
     }
 }
 
 #[test]
-fn decode_fullest_response_as_released_type_succeeds() {
-    let mut problems = Vec::new();
-    for (decoder, response) in fullest_responses() {
-        if let Err(error) = (decoder.decode_released)(&response.to_string()) {
-            problems.push(format!("{}: {error}", decoder.route.path));
-        }
-    }
-
-    assert!(problems.is_empty(), "{problems:#?}");
-}
-
-#[test]
-fn decode_fullest_response_as_complete_type_keeps_every_field() {
+fn decode_fullest_response_keeps_every_field() {
     let mut problems = Vec::new();
     for (decoder, response) in fullest_responses() {
         let path = decoder.route.path;

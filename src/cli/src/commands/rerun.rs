@@ -98,7 +98,7 @@ async fn print_forecast(context: &CliContext, ids: &[JobId]) -> CliResult {
 }
 
 fn rerun_request(ids: Vec<JobId>) -> RerunJobsRequest {
-    raftq_api::RerunJobsRequest { ids }.into()
+    RerunJobsRequest { ids, ..Default::default() }
 }
 
 async fn submit_copies(context: &CliContext, ids: Vec<JobId>) -> Result<Vec<RerunResult>, CliError> {

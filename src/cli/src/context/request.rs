@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftq_api::{
     JobId,
-    endpoints::{FullEndpoint, JobListQuery, JobListResponse, JobQuery, ListJobs, Method, ShowJob},
+    endpoints::{Endpoint, JobListQuery, JobListResponse, JobQuery, ListJobs, Method, ShowJob},
     full::Field,
     json::big_numbers,
 };
@@ -27,7 +27,7 @@ pub struct Request<'a, E> {
 
 impl CliContext {
     /// Starts a request with the command's deadline. `--local` applies to reads.
-    pub fn request<E: FullEndpoint>(&self, endpoint: E) -> Request<'_, E> {
+    pub fn request<E: Endpoint>(&self, endpoint: E) -> Request<'_, E> {
         let call = self.client.endpoint(endpoint).deadline(self.deadline());
         if E::ROUTE.method != Method::Get {
             return Request { context: self, call };
@@ -59,14 +59,14 @@ impl CliContext {
     }
 }
 
-impl<'a, E: FullEndpoint> Request<'a, E> {
+impl<'a, E: Endpoint> Request<'a, E> {
     pub fn query(self, query: &E::Query) -> Self {
         self.map_call(|call| call.query(query))
     }
 
-    pub fn body(self, body: &E::FullBody) -> Self
+    pub fn body(self, body: &E::Body) -> Self
     where
-        E::FullBody: Serialize,
+        E::Body: Serialize,
     {
         self.extended_body(body)
     }
@@ -87,17 +87,17 @@ impl<'a, E: FullEndpoint> Request<'a, E> {
         Ok(self.call.into_call()?)
     }
 
-    pub async fn send(self) -> Result<E::FullResponse, CliError>
+    pub async fn send(self) -> Result<E::Response, CliError>
     where
-        E::FullResponse: DeserializeOwned,
+        E::Response: DeserializeOwned,
     {
         self.send_as().await
     }
 
     /// Returns the typed response together with the node's JSON.
-    pub async fn send_decoded(self) -> Result<Decoded<E::FullResponse>, CliError>
+    pub async fn send_decoded(self) -> Result<Decoded<E::Response>, CliError>
     where
-        E::FullResponse: DeserializeOwned,
+        E::Response: DeserializeOwned,
     {
         self.send_as().await
     }

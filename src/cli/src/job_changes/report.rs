@@ -205,7 +205,7 @@ pub fn reject_unhold_of_failed_job(result: &mut BulkResult) {
         let id = result.id;
         let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {}`", id.0);
         let error = Some(ErrorBody::new(ErrorCode::Conflict.as_str(), message));
-        *result = BulkResult::from(raftq_api::BulkResult { id, ok: false, changed: None, job: None, error });
+        *result = BulkResult { id, ok: false, changed: None, job: None, error };
     }
 }
 

@@ -46,9 +46,7 @@ mod tests {
 
     #[test]
     fn summarize_bulk_change_omits_zero_counts() {
-        let counts = |matched, changed, refused| {
-            BulkAnswer::from(raftq_api::BulkAnswer { matched, changed, refused, ..Default::default() })
-        };
+        let counts = |matched, changed, refused| BulkAnswer { matched, changed, refused, ..Default::default() };
 
         assert_eq!(bulk_summary("cancel", &counts(13, 12, 1), false), "Canceled 12 jobs (1 rejected).");
         assert_eq!(bulk_summary("kick", &counts(1, 1, 0), false), "Retried 1 job.");

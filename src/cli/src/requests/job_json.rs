@@ -2,7 +2,7 @@
 
 use raftq_api::{
     JobState, JobStatus, Suspension, WaitCause,
-    full::{AttemptRecord, BlockerView, JobRecord, OpRecord},
+    full::{AttemptRecord, BlockerRecord, JobRecord, OpRecord},
     last_line,
     spec::exec_args::output_files,
 };
@@ -129,9 +129,9 @@ impl JobJson {
 }
 
 /// Returns the IDs of the dependencies that are buried and need a kick.
-pub fn buried_blockers(blockers: &[BlockerView]) -> impl Iterator<Item = u64> {
-    let is_buried = |blocker: &&BlockerView| blocker.status.as_deref() == Some(JobStatus::Buried.name());
-    blockers.iter().filter(is_buried).map(|blocker| blocker.id)
+pub fn buried_blockers(blockers: &[BlockerRecord]) -> impl Iterator<Item = u64> {
+    let is_buried = |blocker: &&BlockerRecord| blocker.status == Some(JobStatus::Buried);
+    blockers.iter().filter(is_buried).map(|blocker| blocker.id.0)
 }
 
 /// Returns why a buried job is suspended. Requires the fields `status` and `suspended`.

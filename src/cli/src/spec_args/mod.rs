@@ -101,7 +101,8 @@ impl SpecArgs {
 
         let (work, directory) = self.build_work()?;
         let unique = if self.unique_command { Some(command_key(&work, directory.as_deref())) } else { self.unique };
-        Ok(self.job.with_extras(Spec {
+        Ok(Spec {
+            expire_ms: self.job.expire.map(milliseconds),
             unique: unique.map(Into::into),
             unique_until: self.until_start.then_some(UniqueUntil::Start),
             queue: self.queue.map(Into::into),
@@ -111,7 +112,7 @@ impl SpecArgs {
             needs: self.job.needs(),
             resources: self.job.resources()?,
             ..self.job.apply_settings(work)
-        }))
+        })
     }
 
     /// With `once`, derives the unique key from the command unless the job has an explicit key.
@@ -284,13 +285,6 @@ impl JobArgs {
             ));
         }
         Ok(())
-    }
-
-    /// Adds the fields that [`Spec`] lacks.
-    fn with_extras(&self, spec: Spec) -> JobSpec {
-        let mut spec = JobSpec::from(spec);
-        spec.extra.expire_ms = self.expire.map(milliseconds);
-        spec
     }
 
     /// Returns the amounts of `--gpus` and `--resource`, including zeros.

@@ -24,7 +24,9 @@ impl JobArgs {
             spec.run_at_ms = Some(Clock::system().wall_ms().saturating_add(delay_ms));
         }
 
-        let text = serde_json::to_string(&self.with_extras(spec)).expect("specs encode");
+        spec.expire_ms = self.expire.map(super::milliseconds);
+
+        let text = serde_json::to_string(&spec).expect("specs encode");
         let mut fields: Map<String, Value> = serde_json::from_str(&big_numbers::escape_numbers(&text))
             .map_err(|error| CliError::usage(format!("invalid JSON in --args or --meta: {error}")))?;
 

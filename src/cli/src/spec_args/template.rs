@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftq_api::{JobSpec, Spec, SpecExtras, command_key};
+use raftq_api::{JobSpec, Spec, command_key};
 
 /// The variable that tells a job of an array or a table its index.
 pub const INDEX_VARIABLE: &str = "RAFTQ_INDEX";
@@ -10,7 +10,6 @@ pub const INDEX_VARIABLE: &str = "RAFTQ_INDEX";
 #[derive(Debug)]
 pub struct SpecTemplate {
     pub spec: Spec,
-    pub extras: SpecExtras,
     /// The environment is the same for all jobs, so a request contains it once.
     pub environment: Option<BTreeMap<String, String>>,
     /// If set, each job gets a unique key made from its line and this directory.
@@ -19,7 +18,7 @@ pub struct SpecTemplate {
 
 impl SpecTemplate {
     pub fn new(mut spec: JobSpec, key_directory: Option<String>) -> Self {
-        Self { environment: spec.environment.take(), key_directory, spec: spec.base, extras: spec.extra }
+        Self { environment: spec.environment.take(), key_directory, spec }
     }
 
     /// Returns the template for jobs that always belong to a group. A generated name starts with `prefix`.
@@ -74,7 +73,7 @@ mod tests {
     #[test]
     fn with_index_keeps_the_released_key_and_variable() {
         let spec = Spec { shell: Some("true".into()), unique: Some("key".into()), ..Spec::default() };
-        let job = serde_json::json!(SpecTemplate::new(spec.into(), None).with_index(7));
+        let job = serde_json::json!(SpecTemplate::new(spec, None).with_index(7));
         let expected =
             serde_json::json!({ "shell": "true", "unique": "key", "index": 7, "env": { "RAFTQ_INDEX": "7" } });
         assert_eq!(job, expected);

@@ -13,7 +13,7 @@ struct TestCli {
 fn parse(line: &str) -> Result<Spec, String> {
     let words = std::iter::once("submit").chain(line.split(' '));
     let line = TestCli::try_parse_from(words).map_err(|error| error.to_string())?;
-    line.spec.into_spec().map(|spec| spec.base).map_err(|failure| failure.to_string())
+    line.spec.into_spec().map_err(|failure| failure.to_string())
 }
 
 fn check(line: &str, expect: &str) {

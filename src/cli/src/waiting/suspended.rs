@@ -73,7 +73,7 @@ mod tests {
         ];
         let root_causes = vec![root(18, WaitCause::OnHold), root(19, WaitCause::Delay { until: None })];
         assert_eq!(
-            describe(&raftq_api::WhyResponse { id: 17, wait_reasons, root_causes, ..Default::default() }.into()),
+            describe(&raftq_api::WhyResponse { id: 17, wait_reasons, root_causes, ..Default::default() }),
             [
                 "job 17 is waiting for signal go on; send it with `raftq signal 17 'go on' [VALUE]`",
                 "job 17 waits for job 18: on hold"

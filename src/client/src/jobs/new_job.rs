@@ -7,7 +7,6 @@ use std::{
 
 use raftq_api::{
     Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, JobSpec, OnConflict, OnFailure, Priority, Rate, Spec,
-    SpecExtras,
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Number, Value, value::to_raw_value};
@@ -44,7 +43,6 @@ pub struct NewJob<Target = ()> {
 #[derive(Clone, Debug, Default)]
 struct Draft {
     spec: Spec,
-    extras: SpecExtras,
     meta: Map<String, Value>,
     trace: TraceContext,
     key: Option<Arc<str>>,
@@ -183,7 +181,7 @@ impl<Target> NewJob<Target> {
 
     /// Fails the job with the reason `expired` if it still waits for an attempt this long after its submission.
     pub fn expire(mut self, deadline: Duration) -> Self {
-        self.draft.extras.expire_ms = Some(millis(deadline));
+        self.draft.spec.expire_ms = Some(millis(deadline));
         self
     }
 
@@ -307,14 +305,14 @@ impl<Target> NewJob<Target> {
     }
 
     pub(super) fn into_spec(self) -> Result<JobSpec, ClientError> {
-        let Draft { mut spec, extras, meta, error, .. } = *self.draft;
+        let Draft { mut spec, meta, error, .. } = *self.draft;
         if let Some(error) = error {
             return Err(error);
         }
         if !meta.is_empty() {
             spec.meta = Some(to_raw_value(&meta).map_err(|error| encoding_error("the job's meta", &error))?);
         }
-        Ok(JobSpec::new(spec, extras))
+        Ok(spec)
     }
 
     fn after_success(self, on: JobRef) -> Self {

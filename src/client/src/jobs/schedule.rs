@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftq_api::{
-    JobId, Missed, Overlap, RunAnswer, ScheduleRequest, ScheduleSpec, WallMs,
+    JobId, Missed, Overlap, RunAnswer, ScheduleRequest, WallMs,
     endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule},
 };
 use serde::Deserialize;
@@ -75,7 +75,7 @@ impl Client {
             let message = "cannot define the schedule: its job has an idempotency key; use a unique key instead";
             return Err(ClientError::Usage(message.into()));
         }
-        let request = ScheduleSpec::with_job(schedule.request, schedule.job.into_spec()?);
+        let request = ScheduleRequest { spec: Some(Box::new(schedule.job.into_spec()?)), ..schedule.request };
         self.endpoint(AddSchedule(name.to_owned())).extended_body(&request).execute().await
     }
 

@@ -205,7 +205,7 @@ impl MemoryNode {
                 }
                 Err(error) => SubmitResult { error: Some(error), ..SubmitResult::default() },
             });
-            Ok(encode(&SubmitAnswer { results: results.collect(), error: None }))
+            Ok(encode(&SubmitAnswer { results: results.collect(), ..SubmitAnswer::default() }))
         };
 
         let Some(key) = head.headers.get("idempotency-key") else { return apply() };
@@ -274,8 +274,8 @@ fn find_route(head: &Parts) -> Option<(Route, String)> {
 
 fn add_schedule(queue: &mut Queue, name: String, request: ScheduleSpec) -> Response {
     request.clone().into_queue()?;
-    let spec = request.extra.spec.map(|spec| Box::new(queue.warnings.drop_extras(*spec)));
-    let mut schedule = ScheduleRequest { spec, ..request.base };
+    let spec = request.spec.clone();
+    let mut schedule = ScheduleRequest { spec, ..request };
 
     queue.warnings.warn("the test cluster ignores a schedule's timing; call run_schedule or use a TestNode");
     schedule.paused = schedule.paused.or_else(|| queue.schedules.get(&name)?.paused);
@@ -345,7 +345,7 @@ fn claimed_job(job: Job) -> ClaimedJob {
         lease: job.lease,
         lease_ms: Some(LEASE_MS),
         started: job.status == JobStatus::Running,
-        error: None,
+        ..ClaimedJob::default()
     }
 }
 

@@ -21,6 +21,8 @@ fn page<'a>(jobs: impl Iterator<Item = &'a Job>) -> ResultPage {
         id: job.id,
         name: job.spec.name.as_deref().map(Into::into),
         group: None,
+        index: None,
+        params: None,
         summary: None,
         status: Some(job.status.to_string().as_str().into()),
         state: Some(job.state().into()),

@@ -50,8 +50,8 @@ impl Warnings {
 
     /// Returns the part of a spec that the test cluster stores, and warns about the rest.
     pub fn drop_extras(&mut self, spec: JobSpec) -> Spec {
-        self.check_fields(serde_json::to_value(&spec.extra));
-        spec.base
+        self.check_fields(Ok(serde_json::json!({ "expire_ms": spec.expire_ms })));
+        spec
     }
 
     fn check_fields(&mut self, options: serde_json::Result<Value>) {

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use raftq_api::{JobId, LeaseCall, LeaseId, LeaseItem, LeasesRequest, Receipt, ReleaseCause, endpoints::UpdateLeases};
+use raftq_api::{JobId, LeaseId, LeaseItem, LeasesRequest, Receipt, ReleaseCause, endpoints::UpdateLeases};
 use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -154,11 +154,11 @@ impl Lease {
     }
 
     pub fn encode(&self, call: LeaseItem, receipt: Option<Receipt>) -> EncodedCall {
-        let mut call = LeaseCall::from(self.address(call));
-        call.extra.receipt = receipt.map(Box::new);
+        let mut call = self.address(call);
+        call.receipt = receipt.map(Box::new);
         // The next replay must not silence the lines that this run could not send.
         if self.has_failed_renewal
-            && let Some(receipt) = &mut call.extra.receipt
+            && let Some(receipt) = &mut call.receipt
         {
             receipt.received = 0;
         }

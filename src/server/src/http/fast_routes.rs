@@ -1,6 +1,6 @@
 //! The most frequent calls, which the middleware passes to their handlers without the router.
 
-use raftq_api::endpoints::{self, Endpoint, FullEndpoint, Route};
+use raftq_api::endpoints::{self, Endpoint, Route};
 
 use super::{
     handlers::{
@@ -42,6 +42,6 @@ impl FastRoute {
 }
 
 /// Accepts only the response type that the table declares for `E`.
-fn untyped<E: FullEndpoint>(response: JsonResponse<E::FullResponse>) -> JsonResponse<()> {
+fn untyped<E: Endpoint>(response: JsonResponse<E::Response>) -> JsonResponse<()> {
     response.untyped()
 }

@@ -43,9 +43,8 @@ impl Redaction {
     }
 
     /// Hides the job's dependencies that the token cannot access.
-    pub fn redact_blockers(&self, rows: &dyn RowReader, details: &mut JobDetails) {
+    pub fn redact_blockers(&self, rows: &dyn RowReader, parts: &mut JobDetails) {
         let Some(scope) = &self.scope else { return };
-        let JobDetails { parts, wait_reasons, .. } = details;
         let mut hidden = BTreeSet::new();
         parts.blocked_by.retain(|blocker| {
             let is_visible = blocker.queue.as_ref().is_some_and(|queue| scope.includes_job(rows, blocker.id, queue));
@@ -55,7 +54,7 @@ impl Redaction {
             is_visible
         });
 
-        for reason in wait_reasons {
+        for reason in &mut parts.wait_reasons {
             if matches!(reason.cause, WaitCause::Dependency { job } if hidden.contains(&job)) {
                 *reason = WaitCause::HiddenDependency.into();
             }

@@ -1,9 +1,8 @@
 //! The fields of a job, defined once.
 //!
-//! The table generates [`full::Field`], by which a node selects, writes and filters the fields, and [`full::JobRecord`],
+//! The table generates [`Field`], by which a node selects, writes and filters the fields, and [`JobRecord`],
 //! into which clients decode them. A node therefore cannot write a field that the record lacks. The reference, the wire
-//! types and the web UI's list of fields follow from the record's schema. [`Field`] and [`JobRecord`] are the released
-//! subsets.
+//! types and the web UI's list of fields follow from the record's schema.
 
 /// The data that a field is made from, in addition to the job itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,6 +26,8 @@ pub enum FieldDisplay {
     Summary,
     /// Few jobs have this count, so a full job omits it if it is 0.
     OmitZero,
+    /// Few jobs have this field, so the JSON omits it instead of writing null.
+    OmitNull,
     /// The field repeats what other fields say, so the piped output of `raftq show` has it only with `--all`.
     Derived,
     /// The terminal view of `raftq show` presents the field in its own way, and adds no generic entry for it.
@@ -35,28 +36,14 @@ pub enum FieldDisplay {
 
 /// Expands the table. `table.rs` describes the syntax of a row.
 macro_rules! fields {
-    (getters use $doc:ident, $job:ident, $spec:ident; { $($released:tt)* } adds { $($added:tt)* }) => {
-        field_types!(released; $doc, $job, $spec; $($released)*);
-
-        pub mod full {
-            use super::*;
-            use $crate::full::{BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord};
-
-            field_types!(full #[non_exhaustive]; $doc, $job, $spec; $($released)* $($added)*);
-        }
-    };
-}
-
-/// Declares the enum and the record for some rows of the table.
-macro_rules! field_types {
-    ($form:ident $(#[$meta:meta])?; $doc_name:ident, $job_name:ident, $spec_name:ident; $(
+    (getters use $doc_name:ident, $job_name:ident, $spec_name:ident; {$(
         $(#[doc = $doc:literal])+
         $(#[schemars $schema:tt])?
         $name:ident: $type:ty $(as $filter_type:ty)? = $variant:ident,
         since $since:literal $(else [$($substitute:ident),*])?,
         $(display [$($display:ident),+],)?
         from $source:ident => $getter:expr;
-    )*) => {
+    )*}) => {
         /// A job with the requested fields. Times are milliseconds since 1970.
         ///
         /// A field has its default value if the request did not select it, the caller cannot read it, or the node is
@@ -64,7 +51,6 @@ macro_rules! field_types {
         #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
         #[serde(default)]
         #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Job", transform = schema::optional_fields))]
-        $(#[$meta])?
         pub struct JobRecord {
             $(
                 $(#[doc = $doc])+
@@ -84,7 +70,6 @@ macro_rules! field_types {
 
         /// One field of a job.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        $(#[$meta])?
         pub enum Field { $($(#[doc = $doc])+ $variant,)* }
 
         impl Field {
@@ -107,7 +92,7 @@ macro_rules! field_types {
             /// Returns the fields to request from a node that lacks this field, or `None` if there is no fallback.
             #[doc(hidden)]
             pub fn substitutes(self) -> Option<&'static [Field]> {
-                match self { $(Field::$variant => field_types!(@substitutes $([$($substitute),*])?),)* }
+                match self { $(Field::$variant => fields!(@substitutes $([$($substitute),*])?),)* }
             }
 
             #[doc(hidden)]
@@ -142,7 +127,7 @@ macro_rules! field_types {
             }
         }
 
-        field_types!(@if_full $form impl Field {
+        impl Field {
             pub(crate) fn field_type(self) -> FieldType {
                 match self { $(Field::$variant => field_type_of!($type $(, $filter_type)?),)* }
             }
@@ -152,10 +137,8 @@ macro_rules! field_types {
                 let $spec_name = $doc_name.parts.spec.as_deref();
                 match self { $(Field::$variant => evaluate(|| Some($getter)).serialize(serializer),)* }
             }
-        });
+        }
     };
-    (@if_full full $item:item) => { $item };
-    (@if_full released $item:item) => {};
     (@substitutes [$($substitute:ident),*]) => { Some(&[$(Field::$substitute),*]) };
     (@substitutes) => { None };
 }
@@ -163,24 +146,9 @@ macro_rules! field_types {
 // The macros are visible only to the modules that follow them.
 mod table;
 
-pub use self::table::{Field, JobRecord, full};
+pub use self::table::{Field, JobRecord};
 
 /// Runs a getter in a closure, so that `?` leaves only the getter.
 fn evaluate<T>(getter: impl FnOnce() -> Option<T>) -> Option<T> {
     getter()
-}
-
-impl From<Field> for full::Field {
-    fn from(field: Field) -> Self {
-        Self::ALL[field as usize]
-    }
-}
-
-impl full::Field {
-    /// The fields that the released [`Field`] lacks. A job's JSON has them only if they are set.
-    pub(crate) const ADDED: &[Self] = Self::ALL.split_at(Field::ALL.len()).1;
-
-    pub(crate) fn to_released(self) -> Option<Field> {
-        Field::ALL.get(self as usize).copied()
-    }
 }

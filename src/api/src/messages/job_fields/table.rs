@@ -6,7 +6,6 @@
 //!     from Source => getter;
 //! ```
 //!
-//! - A new row goes at the end, under `adds`. The JSON omits those fields instead of writing null.
 //! - `as` is needed only if filters must treat the field differently from its decoded type, as with a time.
 //! - `since` is the first [`Release`] with the field. With `else`, the CLI requests the listed fields from an older
 //!   node instead. Without it, a command that names the field fails there and states the version that it needs.
@@ -23,7 +22,7 @@ use super::{FieldDisplay, Source, evaluate};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
-    NeedsSpec, Priority, Release, ResourceAmounts, SpecExtras, WaitReasonView, attempt_process_started, attempt_signal,
+    NeedsSpec, Priority, Release, ResourceAmounts, WaitReasonView, attempt_process_started, attempt_signal,
     json::{number::to_seconds, raw::RawJson, suggest::near},
     messages::{
         field_type::{DueMs, FieldType, UserObject, field_type_of},
@@ -33,6 +32,7 @@ use crate::{
         job_status::{JobStatus, MaybeKnown},
         title::title,
     },
+    spec::from_model::later_deadlines,
     to_amounts,
 };
 
@@ -200,7 +200,7 @@ fields!(getters use doc, job, spec; {
         from State => doc.blockers();
     /// The messages of `wait_reasons`.
     held_by: Vec<String> = HeldBy, since 1, display [Dedicated],
-        from State => doc.wait_reasons.iter().map(|reason| &reason.message).collect::<Vec<_>>();
+        from State => doc.parts.wait_reasons.iter().map(|reason| &reason.message).collect::<Vec<_>>();
     /// When a delayed job will be queued.
     ready_at: Option<u64> as Option<DueMs> = ReadyAt, since 1, display [Dedicated],
         from State => doc.parts.ready_at;
@@ -228,7 +228,7 @@ fields!(getters use doc, job, spec; {
         from Job => job.policy.grace_ms.and_then(to_seconds);
     /// Why the job is not running.
     wait_reasons: Vec<WaitReasonView> = WaitReasons, since 11 else [HeldBy], display [Derived, Dedicated],
-        from State => doc.wait_reasons;
+        from State => &doc.parts.wait_reasons;
     /// Why the status is `buried`.
     suspended: Option<MaybeKnown<Suspension>> = Suspended, since 11 else [HeldBy], display [Derived, Dedicated],
         from Job => job.wait.suspension;
@@ -269,34 +269,33 @@ fields!(getters use doc, job, spec; {
     /// The memory limit of the current op.
     max_ram_mb: Option<u64> = MaxRamMb, since 12 else [], display [Derived, Dedicated],
         from Spec => doc.parts.op_limits(spec?).max_ram_mb;
-} adds {
     /// The job as which this job has continued, and whose outcome counts instead. Also accompanies `status`. Omitted if
     /// unset.
     #[schemars(with = "JobId", transform = schema::selectable_marker)]
-    continued_as: Option<JobId> = ContinuedAs, since 15, display [Dedicated],
+    continued_as: Option<JobId> = ContinuedAs, since 15, display [Dedicated, OmitNull],
         from Job => job.continued_as();
     /// The job that took over this job's unique key and its unread signals. Omitted if unset.
     #[schemars(with = "JobId", transform = schema::selectable_marker)]
-    successor: Option<JobId> = Successor, since 15, display [Dedicated],
+    successor: Option<JobId> = Successor, since 15, display [Dedicated, OmitNull],
         from Job => job.successor();
     /// The parent workflow that has received this job's failure. Omitted if unset.
     #[schemars(with = "JobId", transform = schema::selectable_marker)]
-    failure_owner: Option<JobId> = FailureOwner, since 15, display [Dedicated],
+    failure_owner: Option<JobId> = FailureOwner, since 15, display [Dedicated, OmitNull],
         from Job => job.failure_owner();
     /// The start deadline, as in the spec. Omitted if unset.
     #[schemars(with = "u64", transform = schema::selectable_marker)]
-    expire_ms: Option<u64> = ExpireMs, since 15,
-        from Job => SpecExtras::of(&job.policy).expire_ms;
+    expire_ms: Option<u64> = ExpireMs, since 15, display [OmitNull],
+        from Job => job.policy.start_deadlines_ms.get(&0)?;
     /// The start deadlines of the ops after the first, as in the spec. Omitted if unset.
     #[schemars(with = "Vec<Option<u64>>", transform = schema::selectable_marker)]
-    later_expire_ms: Option<Vec<Option<u64>>> = LaterExpireMs, since 15,
-        from Job => SpecExtras::of(&job.policy).later_expire_ms;
+    later_expire_ms: Option<Vec<Option<u64>>> = LaterExpireMs, since 15, display [OmitNull],
+        from Job => later_deadlines(&job.policy)?;
     /// When the waiting job fails unless it has started. Omitted if unset.
     #[schemars(with = "u64", transform = schema::selectable_marker)]
-    expires_at: Option<u64> as Option<DueMs> = ExpiresAt, since 15, display [Dedicated],
+    expires_at: Option<u64> as Option<DueMs> = ExpiresAt, since 15, display [Dedicated, OmitNull],
         from Job => job.expires_at();
     /// The latest job of the chain, if this job has continued. Also accompanies `status`. Omitted if unset.
     #[schemars(with = "JobId", transform = schema::selectable_marker)]
-    latest_continuation: Option<JobId> = LatestContinuation, since 15, display [Derived, Dedicated],
-        from Job => doc.latest_continuation;
+    latest_continuation: Option<JobId> = LatestContinuation, since 15, display [Derived, Dedicated, OmitNull],
+        from Job => doc.parts.latest_continuation;
 });

@@ -183,7 +183,7 @@ mod tests {
     fn render_failure_uses_explanation_and_escapes_user_text() {
         let why = vec!["released text".to_owned()];
         let explanation = vec!["error: \x1b[2J".to_owned()];
-        let response = WhyResponse::from(raftq_api::WhyResponse { id: 17, why, explanation, ..Default::default() });
+        let response = WhyResponse { id: 17, why, explanation, ..Default::default() };
         assert_eq!(
             render("Job", &response, Some(JobState::Failed), RENDER_CONTEXT),
             "Job 17 failed\n  error: \\x1b[2J\n"
@@ -193,11 +193,7 @@ mod tests {
     #[test]
     fn render_rate_limited_job_shows_the_next_start() {
         let cause = WaitCause::RateLimited { limit: "smtp".to_owned(), rate: None, until: 18_001_000 };
-        let response = WhyResponse::from(raftq_api::WhyResponse {
-            id: 17,
-            wait_reasons: vec![cause.into()],
-            ..Default::default()
-        });
+        let response = WhyResponse { id: 17, wait_reasons: vec![cause.into()], ..Default::default() };
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(text.contains("the limit allows the next start at "), "{text}");
         assert!(text.ends_with("(in 5 h)\n"), "{text}");
@@ -205,12 +201,8 @@ mod tests {
 
     #[test]
     fn render_delayed_job_of_older_node_shows_its_reason_and_start_time() {
-        let response = WhyResponse::from(raftq_api::WhyResponse {
-            id: 17,
-            why: vec!["delayed".to_owned()],
-            ready_at: Some(18_001_000),
-            ..Default::default()
-        });
+        let response =
+            WhyResponse { id: 17, why: vec!["delayed".to_owned()], ready_at: Some(18_001_000), ..Default::default() };
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(text.starts_with("Job 17 is waiting\n  delayed\n  starts at "), "{text}");
         assert!(text.ends_with("(in 5 h)\n"), "{text}");

@@ -126,7 +126,7 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
         target.selection.ids()
     };
     if target.dry_run || ids.is_empty() {
-        let counts = BulkAnswer::from(raftq_api::BulkAnswer { matched: ids.len() as u64, ..Default::default() });
+        let counts = BulkAnswer { matched: ids.len() as u64, ..Default::default() };
         report::print_counts(context, &action, &target, &counts)?;
         return Ok(ExitKind::Ok);
     }

@@ -146,7 +146,7 @@ impl AddArgs {
         let mut spec = self.spec.into_spec()?;
         spec.on_conflict = self.on_conflict.map(Into::into);
 
-        let settings = ScheduleRequest {
+        Ok(ScheduleRequest {
             cron: self.cron.map(Into::into),
             time_zone: self.time_zone.map(Into::into),
             every_ms: self.every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX)),
@@ -161,12 +161,9 @@ impl AddArgs {
             paused: self.paused.then_some(true),
             if_absent: !self.replace,
             unless_deployed: false,
-            spec: None,
-        };
-
-        let mut request = ScheduleSpec::with_job(settings, spec);
-        request.extra.whole_run = matches!(self.overlap, OverlapArg::SkipRun).then_some(true);
-        Ok(request)
+            spec: Some(Box::new(spec)),
+            whole_run: matches!(self.overlap, OverlapArg::SkipRun),
+        })
     }
 }
 

@@ -5,7 +5,7 @@ mod steps;
 mod view;
 
 use raftq_api::{
-    FieldDisplay, JobId, StateField, WithState, WorkflowSummary,
+    FieldDisplay, JobId, WorkflowSummary,
     endpoints::{ListSteps, PageQuery, SelectPurpose, ShowJob, SummarizeSteps},
     full::{Field, OpRecord},
 };
@@ -146,11 +146,7 @@ async fn print_all_steps(context: &CliContext, id: u64) -> Result<(), CliError> 
     loop {
         let page = context.between_polls().request(ListSteps(JobId(id))).query(&query).send().await?;
         let steps = page.steps.iter().map(serde_json::to_string);
-        let children = page.children.iter().map(|child| {
-            // Scripts rely on the released fields, so only `--json` and a terminal add the state.
-            let status = child.status.as_ref().filter(|_| context.output.is_json() || context.output.is_terminal());
-            serde_json::to_string(&WithState::new(child, status.map(StateField::implied_by).unwrap_or_default()))
-        });
+        let children = page.children.iter().map(serde_json::to_string);
         for line in steps.chain(children) {
             // In JSON, a line break can only be whitespace between tokens.
             context.output.line(&line.expect("API types encode").replace(['\n', '\r'], " "))?;

@@ -248,14 +248,14 @@ async fn fetch_failures(context: &CliContext) -> Result<(FailuresResponse, Vec<J
 
 /// Describes the group that `job` represents, for older nodes that do not group failures.
 fn legacy_failure_group(job: &JobJson) -> FailureGroupView {
-    FailureGroupView::from(raftq_api::FailureGroupView {
+    FailureGroupView {
         count: job.similar.unwrap_or(1),
         fail_reason: job.typed.fail_reason.clone().unwrap_or_else(|| "unknown cause".to_owned()),
         exit_code: job.typed.exit_code,
         example: job.id(),
         last_at: job.ended_at.or(job.changed_at).unwrap_or_default(),
         ..Default::default()
-    })
+    }
 }
 
 async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, CliError> {

@@ -35,8 +35,8 @@ impl DependencyResolver {
     /// The spec with its dependencies resolved. `position` is the job's index in its batch.
     pub fn resolve(&self, spec: &JobSpec, position: usize) -> JobSpec {
         let mut spec = spec.clone();
-        let ops = spec.base.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
-        for depends in spec.base.depends.iter_mut().chain(ops) {
+        let ops = spec.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
+        for depends in spec.depends.iter_mut().chain(ops) {
             if let Some(id) = self.id_of(&depends.on, position) {
                 depends.on = JobRef::Id(id);
             }

@@ -121,22 +121,17 @@ impl<'l> JobReader<'l> {
     }
 
     pub fn next(&mut self) -> Result<Option<InputJob>, SyntaxError> {
-        let job = |line: u64, template: &SpecTemplate, spec: Spec| InputJob {
-            line,
-            parsed: ParsedJob::Spec(Box::new(JobSpec::new(spec, template.extras.clone()))),
-        };
+        let job = |line: u64, spec: Spec| InputJob { line, parsed: ParsedJob::Spec(Box::new(spec)) };
         Ok(match self {
             Self::Specs(specs, directory) => specs.next()?.map(|found| parse_job(found, *directory)),
             Self::Commands(lines, template) => {
-                lines.next()?.map(|(line, command)| job(line, template, template.with_line(command)))
+                lines.next()?.map(|(line, command)| job(line, template.with_line(command)))
             }
-            Self::Array(indexes, template) => {
-                indexes.next().map(|index| job(*index, template, template.with_index(*index)))
-            }
+            Self::Array(indexes, template) => indexes.next().map(|index| job(*index, template.with_index(*index))),
             Self::Table(rows, jobs) => {
                 let Some(row) = rows.find(|row| jobs.finished_job(*row).is_none()) else { return Ok(None) };
                 let line = jobs.line(row);
-                Some(job(line, &jobs.template, jobs.spec(row).map_err(|message| SyntaxError { line, message })?))
+                Some(job(line, jobs.spec(row).map_err(|message| SyntaxError { line, message })?))
             }
         })
     }

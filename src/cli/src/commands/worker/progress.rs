@@ -81,12 +81,12 @@ impl Observer for ProgressPrinter {
 
 fn command(claimed: &ClaimedJob) -> String {
     let Some(op) = claimed.op.clone() else { return String::new() };
-    job_text::command(&[OpRecord::from(raftq_api::OpRecord {
+    job_text::command(&[OpRecord {
         kind: op.kind.to_string(),
         args: UserJson(op.args),
         body: op.body,
         ..Default::default()
-    })])
+    }])
 }
 
 /// Whether the worker returns a job that never started, such as a prefetched job that found no slot.

@@ -57,13 +57,7 @@ pub fn results_from_rejections(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResu
 
     let result = |id: &u64| {
         let error = refused.get(id).or(unknown.as_ref()).cloned();
-        BulkResult::from(raftq_api::BulkResult {
-            id: JobId(*id),
-            ok: error.is_none(),
-            changed: error.is_none().then_some(true),
-            job: None,
-            error,
-        })
+        BulkResult { id: JobId(*id), ok: error.is_none(), changed: error.is_none().then_some(true), job: None, error }
     };
     ids.iter().map(result).collect()
 }

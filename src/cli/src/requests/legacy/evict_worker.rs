@@ -133,9 +133,7 @@ mod tests {
     #[test]
     fn remaining_liveness_considers_registration_and_leases() {
         let now = 1_000_000;
-        let entry = |expires_ms: u64| {
-            WorkerView::from(raftq_api::WorkerView { expires_in_ms: Some(expires_ms), ..Default::default() })
-        };
+        let entry = |expires_ms: u64| WorkerView { expires_in_ms: Some(expires_ms), ..Default::default() };
         let silent_for = |ms: u64| Some(now - ms);
         for (entry, heard_at, wait_ms) in [
             (None, None, None),

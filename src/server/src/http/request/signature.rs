@@ -6,7 +6,7 @@
 use axum::{extract::Request, response::Response};
 use raftq_api::{
     BulkRequest, JobId, Nothing, RerunRequest, StartBatchRequest, WorkerRequest,
-    endpoints::{EditRequest, FullEndpoint, OctetStream, TextBody},
+    endpoints::{EditRequest, Endpoint, OctetStream, TextBody},
 };
 
 use super::{
@@ -36,40 +36,40 @@ pub trait HandlerResult<T> {}
 
 impl<E, F, Fut, M, R> Handles<E, (M, R)> for F
 where
-    E: FullEndpoint<PathParameter = (), Query = ()>,
+    E: Endpoint<PathParameter = (), Query = ()>,
     F: FnOnce(R) -> Fut,
-    R: RequestArgument<E::FullBody>,
-    Fut: Future<Output: HandlerResult<E::FullResponse>>,
+    R: RequestArgument<E::Body>,
+    Fut: Future<Output: HandlerResult<E::Response>>,
 {
 }
 
 impl<E, F, Fut, M, P, R> Handles<E, (M, P, R)> for F
 where
-    E: FullEndpoint<Query = ()>,
+    E: Endpoint<Query = ()>,
     F: FnOnce(P, R) -> Fut,
     P: PathArgument<Value = E::PathParameter>,
-    R: RequestArgument<E::FullBody>,
-    Fut: Future<Output: HandlerResult<E::FullResponse>>,
+    R: RequestArgument<E::Body>,
+    Fut: Future<Output: HandlerResult<E::Response>>,
 {
 }
 
 impl<E, F, Fut, M, Q, R> Handles<E, (M, QueryParams<Q>, R)> for F
 where
-    E: FullEndpoint<PathParameter = (), Query = Q>,
+    E: Endpoint<PathParameter = (), Query = Q>,
     F: FnOnce(QueryParams<Q>, R) -> Fut,
-    R: RequestArgument<E::FullBody>,
-    Fut: Future<Output: HandlerResult<E::FullResponse>>,
+    R: RequestArgument<E::Body>,
+    Fut: Future<Output: HandlerResult<E::Response>>,
 {
 }
 
 /// With three arguments, the first is the path parameter, or the server's state if the endpoint has no path parameter.
 impl<E, F, Fut, M, P, Q, R> Handles<E, (M, P, QueryParams<Q>, R)> for F
 where
-    E: FullEndpoint<Query = Q>,
+    E: Endpoint<Query = Q>,
     F: FnOnce(P, QueryParams<Q>, R) -> Fut,
     P: PathArgument<Value = E::PathParameter>,
-    R: RequestArgument<E::FullBody>,
-    Fut: Future<Output: HandlerResult<E::FullResponse>>,
+    R: RequestArgument<E::Body>,
+    Fut: Future<Output: HandlerResult<E::Response>>,
 {
 }
 

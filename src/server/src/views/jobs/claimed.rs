@@ -83,7 +83,7 @@ fn read_live(reading: &ReadGuard<'_>, id: JobId) -> Option<GrantParts> {
 }
 
 fn read_finished(rows: &dyn RowReader, id: JobId) -> Option<GrantParts> {
-    let parts = read::read_finished_job(rows, id)?.parts;
+    let parts = read::read_finished_job(rows, id)?;
     Some(GrantParts { job: parts.job, needs: parts.needs, spec: parts.spec })
 }
 
@@ -95,7 +95,7 @@ fn granted_job(
 ) -> Option<ClaimedJob> {
     let spec = parts.spec.clone().or_else(|| read::stored_spec(rows, claimed.job))?;
 
-    let mut grant = ClaimedJob::from(raftq_api::ClaimedJob {
+    let mut grant = ClaimedJob {
         ok: true,
         job: job_summary(rows, history, claimed, parts, &spec),
         op: Some(claimed_op(claimed, &spec)?),
@@ -104,8 +104,9 @@ fn granted_job(
         started: parts.job.lease().is_some_and(|lease| lease.id == claimed.lease)
             && parts.job.lease_phase() != Some(LeasePhase::Reserved),
         error: None,
-    });
-    grant.schedule.clone_from(&spec.schedule);
+        schedule: spec.schedule.clone(),
+        replay: None,
+    };
     if grant.job.step_outcomes {
         grant.replay = Some(history.replay_state(rows, &parts.job));
     }
@@ -185,5 +186,5 @@ fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
 
 fn rejected_job(id: JobId, refusal: &Refusal) -> ClaimedJob {
     let job = ClaimedSummary { id, ..ClaimedSummary::default() };
-    ClaimedJob::from(raftq_api::ClaimedJob { ok: false, job, error: Some(refusal.into()), ..Default::default() })
+    ClaimedJob { ok: false, job, error: Some(refusal.into()), ..Default::default() }
 }

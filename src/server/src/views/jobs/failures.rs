@@ -222,7 +222,7 @@ impl FailureGrouper<'_> {
 
     fn empty_group(&self, job: &FailedJob, cause: Option<&str>) -> FailureGroup<'_> {
         let filter = group_filter(&job.reason, job.exit_code, job.signal.as_deref(), cause);
-        let view = FailureGroupView::from(raftq_api::FailureGroupView {
+        let view = FailureGroupView {
             select: self.selector(job.state, job.status, &filter),
             state: Some(job.state.into()),
             status: job.status.name().to_owned(),
@@ -232,7 +232,7 @@ impl FailureGrouper<'_> {
             signal: job.signal.as_deref().map(str::to_owned),
             first_at: job.at,
             ..Default::default()
-        });
+        };
         let cause = cause.map(str::to_owned);
         FailureGroup { view, cause, lines: Vec::new(), is_example_blocking: false, live: Vec::new() }
     }

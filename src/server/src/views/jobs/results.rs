@@ -120,7 +120,7 @@ impl<'a> ResultReader<'a> {
         value.take_if(|parts| parts.job.continued_as().is_some());
 
         let record = value.take_if(|parts| self.is_visible(&*rows, parts)).map(|parts| describe(&*rows, parts, None));
-        self.push(record.unwrap_or_else(|| raftq_api::ResultRecord { id, ..Default::default() }.into()))
+        self.push(record.unwrap_or_else(|| ResultRecord { id, ..Default::default() }))
     }
 
     /// Returns the last member that was examined, if the page is full.
@@ -211,7 +211,7 @@ fn describe(rows: &dyn RowReader, mut parts: JobDetails, group: Option<String>) 
     let stored = parts.results.get(&(job.current() as u32)).filter(|_| job.status() == Status::Success);
     let summary = has_failed.then(|| parts.error_summary()).flatten();
 
-    let mut record = ResultRecord::from(raftq_api::ResultRecord {
+    ResultRecord {
         id: job.id,
         name: parts.spec.as_ref().and_then(|spec| spec.name.clone()),
         group,
@@ -221,8 +221,7 @@ fn describe(rows: &dyn RowReader, mut parts: JobDetails, group: Option<String>) 
         fail_reason: parts.last_attempt().filter(|_| has_failed).and_then(|attempt| attempt.fail_reason.clone()),
         error: summary.clone(),
         summary,
-    });
-    record.index = parts.spec.as_ref().and_then(|spec| spec.index);
-    record.params = parts.spec.as_ref().and_then(|spec| raw_value(spec.params.as_ref()?));
-    record
+        index: parts.spec.as_ref().and_then(|spec| spec.index),
+        params: parts.spec.as_ref().and_then(|spec| raw_value(spec.params.as_ref()?)),
+    }
 }

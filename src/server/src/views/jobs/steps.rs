@@ -241,6 +241,8 @@ fn describe_child(step: &Step, index: u32, child: Child, outcome: Option<Box<Chi
     let Some(outcome) = outcome else { return record };
     ChildRecord {
         status: Some(outcome.status.into()),
+        // A step receives only final statuses, and each of those has one state.
+        state: raftq_api::JobStatus::from(outcome.status).implied_state(),
         summary: raftq_api::child_error_line(&outcome).map(Into::into),
         result: outcome.result.as_ref().and_then(raw_value),
         fail_reason: outcome.fail_reason,

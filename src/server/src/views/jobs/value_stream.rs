@@ -19,9 +19,14 @@ pub fn read_events(rows: &dyn RowReader, job: &Job, after: u64, limit: usize) ->
     let has_ended = job.status().is_final() || job.awaits_retry();
     let done = has_ended && next >= newest;
 
-    let mut page = StreamPage::from(raftq_api::StreamPage { events, next, done, status: job.status().into() });
-    page.state = Some(job.state().into());
-    page.successor = job.successor().filter(|_| done);
+    let mut page = StreamPage {
+        events,
+        next,
+        done,
+        status: job.status().into(),
+        state: Some(job.state().into()),
+        successor: job.successor().filter(|_| done),
+    };
     skip_deleted_continuations(rows, job, limit, &mut page);
     page
 }

@@ -11,7 +11,7 @@ use std::{cell::Cell, sync::Arc};
 
 use raftq_api::{
     Inherited, JobDetails, command_directory,
-    endpoints::{self, ExistingJob, KeyKind, ReplaceReason, RowAction},
+    endpoints::{ExistingJob, KeyKind, ReplaceReason, RowAction},
     full::{PlanRequest, PlanResponse, RowPlan, RowVersion},
     raw_value, revision_digest, text_digest,
 };
@@ -193,7 +193,7 @@ impl<'a> Planner<'a> {
         };
 
         let batch = self.table.batch.as_ref().map(|batch| batch.id);
-        let mut plan = RowPlan::from(endpoints::RowPlan {
+        let mut plan = RowPlan {
             action,
             unique: version.key.clone(),
             id: Some(job.id),
@@ -201,7 +201,8 @@ impl<'a> Planner<'a> {
             finished,
             member: memberships.iter().any(|place| Some(place.batch) == batch && is_member(place)),
             repeatable: is_repeatable(job, LineIdentity::new(&version.key, version.revision.as_ref()), self.rules),
-        });
+            ..RowPlan::default()
+        };
         match &spec.table {
             Some(SourceTable::Only(name)) => plan.table = Some(name.clone()),
             Some(SourceTable::Several) => plan.shared = Some(true),
@@ -307,14 +308,6 @@ fn finished_job(rows: &dyn RowReader, version: &RowVersion) -> Option<JobDetails
 }
 
 fn new_row(version: &RowVersion) -> ComparedRow {
-    let plan = RowPlan::from(endpoints::RowPlan {
-        action: RowAction::Add,
-        unique: version.key.clone(),
-        id: None,
-        index: None,
-        finished: false,
-        member: false,
-        repeatable: false,
-    });
+    let plan = RowPlan { action: RowAction::Add, unique: version.key.clone(), ..RowPlan::default() };
     ComparedRow { plan, has_inputs: false, is_blocked: false }
 }

@@ -80,11 +80,11 @@ impl ScheduleWithRows {
     /// Returns the spec of the schedule's jobs. With `is_whole`, it is complete enough to redefine the schedule.
     pub fn spec(&self, redaction: &Redaction, is_whole: bool) -> Option<JobSpec> {
         let spec = self.rows.read(keys::ScheduleSpec(Arc::clone(&self.name)))?;
-        let mut shown = JobSpec::of(&spec);
+        let mut shown = Spec::from(&*spec);
         if redaction.applies_to(Some(&self.schedule.created_by)) {
-            shown.base = redact_spec(&*self.rows, spec, is_whole);
+            shown = redact_spec(&*self.rows, spec, is_whole);
         } else if is_whole {
-            shown.base = with_omitted_fields(&*self.rows, &spec, shown.base);
+            shown = with_omitted_fields(&*self.rows, &spec, shown);
         }
         Some(shown)
     }
@@ -101,7 +101,7 @@ impl ScheduleWithRows {
 
 /// The schedule, with its expression as the user typed it, and its last jobs.
 fn schedule_view(history: &History, name: &Arc<str>, schedule: &Schedule) -> ScheduleView {
-    let mut view = ScheduleView::from(raftq_api::ScheduleView::new(Arc::clone(name), schedule));
+    let mut view = ScheduleView::new(Arc::clone(name), schedule);
     view.cron = view.cron.as_deref().map(|stored| definition::to_typed_form(stored).into());
     view.recent_jobs = history.recent_jobs(name, schedule.last_job);
     view

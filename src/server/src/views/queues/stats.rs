@@ -22,7 +22,7 @@ pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> Sta
 
     let rates = events.rates();
     let is_measured = events.measured_duration() >= MEASUREMENT_TIME_MIN;
-    StatsResponse::from(raftq_api::StatsResponse {
+    StatsResponse {
         live: live_counts(state),
         live_jobs: state.live_count() as u64,
         aside: (state.status_counts()[Status::Buried as usize] - state.failed_count()) as u64,
@@ -34,7 +34,8 @@ pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> Sta
         learned: learned_needs(state),
         workers: state.workers().len() as u64,
         pool_running: state.pool_slots_taken() as u64,
-    })
+        skipped_ms: None,
+    }
 }
 
 /// Live jobs by status.

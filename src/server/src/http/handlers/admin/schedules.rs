@@ -12,7 +12,7 @@ use raftq_types::{
     command::{Command, Definition, ScheduleChange},
     ids::WallMs,
     refusal::Refusal,
-    schedule::{Overlap, Timing},
+    schedule::Timing,
 };
 
 use crate::{
@@ -97,13 +97,7 @@ pub async fn put(
 
 /// Converts a request, and checks its timing against the calendar.
 pub(super) fn check_definition(request: ScheduleSpec) -> Result<ScheduleDefinition, Refusal> {
-    let whole_run = request.extra.whole_run == Some(true);
-    if whole_run && request.overlap != Overlap::Skip {
-        return Err(Refusal::invalid("whole_run", "requires `overlap` to be `skip`"));
-    }
-
     let mut checked = request.into_queue()?;
-    checked.definition.whole_run = whole_run;
     if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
         *expression = definition::to_stored_form(expression)?.into();
     }

@@ -3,7 +3,7 @@
 //! The stored response of a command has only the status, and `buried` and `delayed` each stand for two states. For
 //! those, this module reads the job. If the job has changed again, the state is omitted instead of guessed.
 
-use raftq_api::{JobState, StateField, full::JobBrief};
+use raftq_api::{JobState, JobStatus, full::JobBrief};
 use raftq_raft::Consistency;
 use raftq_types::ids::JobId;
 
@@ -16,7 +16,7 @@ use crate::{
 };
 
 pub async fn add_state(call: &ApiRequest, job: &mut JobBrief) {
-    job.state = match StateField::implied_by(&job.status.into()).state {
+    job.state = match JobStatus::from(job.status).implied_state() {
         None => read_state(call, job).await.map(Into::into),
         implied => implied,
     };

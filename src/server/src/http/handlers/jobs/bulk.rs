@@ -168,11 +168,11 @@ impl BulkCall<'_> {
         // Rejections and results are listed in ascending order, regardless of the direction of the chunks.
         chunk.chosen.sort_unstable_by_key(|(id, _)| *id);
         let rest = chunk.next.map(|last| self.cursor.advanced_to(last));
-        let answer = BulkAnswer::from(raftq_api::BulkAnswer {
+        let answer = BulkAnswer {
             next: self.cursor.next_text(rest, chunk.chosen.iter().map(|(id, _)| *id)),
             skipped_on_hold: (self.request.act.verb() == Some("retry")).then_some(0),
             ..Default::default()
-        });
+        };
         let mut outcome =
             BulkOutcome { index: chunk.index, answer, was_exhausted: chunk.is_exhausted(), ..BulkOutcome::default() };
         chunk.skipped.add_to_bulk(&mut outcome.answer);

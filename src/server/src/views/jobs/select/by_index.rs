@@ -187,10 +187,10 @@ fn add_wait_reasons(view: &StateView, jobs: &mut [JobDetails], fields: &[Field])
     let current = view.select(ids, |state, _, id| Some(read::read_live_job(state, id, fields)));
     for (parts, now) in jobs.iter_mut().zip(current) {
         if let Some(now) = now {
-            parts.blocked_by = now.parts.blocked_by;
+            parts.blocked_by = now.blocked_by;
             parts.wait_reasons = now.wait_reasons;
             parts.blocker_states = now.blocker_states;
-            parts.ready_at = now.parts.ready_at;
+            parts.ready_at = now.ready_at;
         }
     }
 }

@@ -205,7 +205,7 @@ impl JobSelector {
 
     /// Returns these fields plus the fields that the filter needs.
     pub fn with_filter_fields(&self, fields: &[Field]) -> Vec<Field> {
-        let filter = self.filter.as_ref().map_or(&[][..], Filter::full_fields);
+        let filter = self.filter.as_ref().map_or(&[][..], Filter::fields);
         fields.iter().chain(filter).copied().collect()
     }
 
@@ -251,8 +251,8 @@ impl JobSelector {
 
     fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
         let Some(filter) = &self.filter else { return true };
-        self.redaction.load_and_redact(rows, parts, filter.full_fields());
-        let job = parts.select(filter.full_fields());
+        self.redaction.load_and_redact(rows, parts, filter.fields());
+        let job = parts.select(filter.fields());
         serde_json::to_value(job).is_ok_and(|job| filter.fits(&job))
     }
 }

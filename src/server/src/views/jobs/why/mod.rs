@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use raftq_api::{
     Blocker, JobDetails, JobId, JobState, WaitCause,
-    full::{BlockerView, Field, WhyResponse},
+    full::{BlockerRecord, Field, WhyResponse},
 };
 use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
@@ -96,7 +96,7 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
     explanation.extend(silence);
     explanation.extend(caveat);
 
-    let mut response = WhyResponse::from(raftq_api::WhyResponse {
+    let mut response = WhyResponse {
         id: parts.job.id.0,
         status: parts.job.status().name().to_owned(),
         why: explanation.clone(),
@@ -105,19 +105,19 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
         ready_at: parts.ready_at.map(|at| at.0),
         version: parts.job.version.0,
         ..Default::default()
-    });
+    };
     response.state = Some(parts.job.state().into());
     response.root_causes = root_causes.listed;
     response.blocked_by = parts.blocked_by.iter().map(|blocker| blocker_view(parts, blocker)).collect();
     json!(response)
 }
 
-fn blocker_view(parts: &JobDetails, blocker: &Blocker) -> BlockerView {
-    let mut view = BlockerView::default();
-    view.id = blocker.id.0;
-    view.status = blocker.status.map(|status| status.0.name().to_owned());
-    view.state = parts.blocker_states.get(&blocker.id).copied().map(Into::into);
-    view
+fn blocker_view(parts: &JobDetails, blocker: &Blocker) -> BlockerRecord {
+    BlockerRecord {
+        id: blocker.id,
+        status: blocker.status.map(|status| status.0.into()),
+        state: parts.blocker_states.get(&blocker.id).copied().map(Into::into),
+    }
 }
 
 #[cfg(test)]

@@ -87,12 +87,11 @@ fn describe(state: &State, rows: &dyn RowReader, job: &Job, redaction: &Redactio
     let mut parts = read::read_live_job(state, job.id, &[Field::WaitReasons])?;
     redaction.redact_blockers(rows, &mut parts);
     parts.wait_reasons.extend(obstacles::collect(state, job).iter().map(Obstacle::to_view));
-    let mut cause = RootCauseView::from(raftq_api::RootCauseView {
+    Some(RootCauseView {
         id: job.id.0,
         status: job.status().name().to_owned(),
         suspended: job.wait.suspension,
         wait_reasons: parts.wait_reasons,
-    });
-    cause.state = Some(job.state().into());
-    Some(cause)
+        state: Some(job.state().into()),
+    })
 }
