@@ -21,13 +21,10 @@ import {
   type Worker,
 } from "../src/index.js";
 import { decodeJson, encodeJson } from "../src/json.js";
-import { TestRaftq } from "../src/testing/index.js";
 
 const FILE_POLL_MS = 10;
 const EXIT_STATUS = 70;
 const OVERSIZED_BYTES = 3 * 1024 * 1024;
-/** Longer than any delay. */
-const SKIP_MS = 10 * 366 * 86_400_000;
 
 interface JobFields {
   kind: string;
@@ -94,7 +91,6 @@ type Request = { id: number } & (
   | { op: "retry"; job: number; from_step: string }
   | { op: "group_results"; group: string }
   | { op: "schedule"; name: string; cron: string; job: JobFields }
-  | { op: "simulate"; job: JobFields }
   | {
       op: "work";
       queue: string;
@@ -180,8 +176,6 @@ async function execute(request: Request): Promise<object> {
     case "schedule":
       await raftq.schedules.set(request.name, toRequest(request.job, []), { cron: request.cron });
       return {};
-    case "simulate":
-      return simulate(request.job);
     case "work":
       worker = addHandlers(
         raftq.worker({
@@ -201,23 +195,6 @@ async function execute(request: Request): Promise<object> {
     case "stop":
       void worker?.stop();
       return {};
-  }
-}
-
-async function simulate(fields: JobFields): Promise<object> {
-  const simulator = new TestRaftq();
-  let runs = 0;
-  const simulated = addHandlers(simulator.worker({ queues: [fields.queue] })).use((_, next) => {
-    runs += 1;
-    return next();
-  });
-
-  const [job] = await simulator.submitAll([toRequest(fields, [])]);
-  for (;;) {
-    await simulator.drain(simulated);
-    const { status, failReason } = await job.info();
-    if (status !== "delayed" && status !== "blocked") return { status, reason: failReason, runs };
-    simulator.advance(SKIP_MS);
   }
 }
 

@@ -1,4 +1,4 @@
-/** The seam between the client and a real or in-memory cluster. */
+/** The seam between the client and a cluster or the inline mode. */
 
 import { type MessagePort, Worker as Thread } from "node:worker_threads";
 import type { Transport } from "./transport/call.js";

@@ -2,7 +2,6 @@
 
 import type { Api } from "./api.js";
 import type { JobRequest } from "./definition.js";
-import { onNewRoute } from "./errors.js";
 import { encodeJson } from "./json.js";
 import { encodeSchedule, SCHEDULE_SETTING_NAMES, type ScheduleSettings } from "./schedules.js";
 import type { Submitter } from "./submit/submitter.js";
@@ -72,7 +71,7 @@ export async function deploy(
   const fields = { limits, queues, prune: withholdsPrune ? false : options.prune, dry_run: options.dryRun };
   const body = `${encodeJson(fields, "declarations").slice(0, -1)},"schedules":{${schedules.join(",")}}}`;
   const call = new Call("PUT", `/v1/applications/${encodeURIComponent(application)}`, { body });
-  const { changes } = await onNewRoute("deploy", api.send<{ changes: DeployChange[] }>(call, options.signal));
+  const { changes } = await api.send<{ changes: DeployChange[] }>(call, options.signal);
 
   if (withholdsPrune && changes.some(({ action }) => action === "obsolete")) {
     const message = `the deploy of ${application} prunes nothing, because it declares no schedule and no limit; to prune anyway, set force`;
@@ -87,7 +86,6 @@ export async function deploy(
   return changes;
 }
 
-/** Returns `undefined` without queues, because an older cluster would reject even an empty field. */
 function encodeQueues(queues: Readonly<Record<string, QueueSettings>>): object | undefined {
   const entries = Object.entries(queues).map(([name, settings]) => {
     checkOptionNames(settings, ["fair", "deleteAfterMs", "finishFailedAfterMs", "failedJobsMax"]);

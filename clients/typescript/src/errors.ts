@@ -133,22 +133,6 @@ export function messageOf(error: unknown): string {
   return isError(error) ? error.message : String(error);
 }
 
-export function needsUpgradeError(action: string, cause?: unknown): RaftqError {
-  const message = `cannot ${action}: this needs raftq 0.13.0 (feature level 13); upgrade all nodes, and test with startNode`;
-  return new RaftqError("unsupported", message, { cause });
-}
-
-/** For a route that older nodes lack: they respond with a `not_found` that names no job or other resource. */
-export async function onNewRoute<Response>(action: string, response: Promise<Response>): Promise<Response> {
-  try {
-    return await response;
-  } catch (error) {
-    throw hasCode(error, "not_found") && Object.keys(error.details).length === 0
-      ? needsUpgradeError(action, error)
-      : error;
-  }
-}
-
 export function closedError(): RaftqError {
   return new RaftqError("closed", "cannot use the client: it is closed; create a new client");
 }

@@ -44,7 +44,7 @@ export class Group {
     return toGroupInfo(await this.#api.send(new Call("GET", this.#path), signal));
   }
 
-  /** Starts a new, empty batch. The previous batch keeps its jobs and callbacks. Requires raftq 0.13.0. */
+  /** Starts a new, empty batch. The previous batch keeps its jobs and callbacks. */
   async startBatch({ signal }: CallOptions = {}): Promise<void> {
     await this.#api.send(new Call("POST", `${this.#path}/batches`, { body: "{}", parentJob: runningJobId() }), signal);
   }

@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 import type { Api } from "./api.js";
 import { brand } from "./brand.js";
-import { JobFailedError, onNewRoute, RaftqError } from "./errors.js";
+import { JobFailedError, RaftqError } from "./errors.js";
 import { encodeJson } from "./json.js";
 import { withQuery } from "./request.js";
 import { withLinkedController } from "./signals.js";
@@ -24,7 +24,9 @@ import type {
   WireSignalResult,
 } from "./wire.js";
 
-const BASIC_FIELDS = "id,queue,kind,name,status,version,attempts,fail_reason,meta,progress,ops";
+/** @internal */
+export const JOB_INFO_FIELDS =
+  "id,queue,kind,name,state,status,title,index,params,version,attempts,fail_reason,meta,progress,ops";
 const PROGRESS_POLL_MS = 500;
 const LOG_PAGE_LINES = 1_000;
 /** Bounds how long a frozen node can delay a value. */
@@ -35,11 +37,11 @@ export interface JobInfo<Result = unknown> {
   kind: string;
   queue: string;
   name: string | null;
-  /** What is happening to the job. Like `title`, it is null if the node is too old to report it. */
-  state: JobState | null;
+  /** What is happening to the job. */
+  state: JobState;
   status: JobStatus;
   /** One short line, such as `mail(to="ann")`. */
-  title: string | null;
+  title: string;
   /** The job's position and parameters in a sweep. */
   index: number | bigint | null;
   params: unknown;
@@ -54,7 +56,7 @@ export interface JobInfo<Result = unknown> {
   /** The reason and the error text of the latest failure. */
   failReason: string | null;
   error: string | null;
-  /** One line with the type and message of that error. Null with older nodes. */
+  /** One line with the type and message of that error. */
   summary: string | null;
 }
 
@@ -102,12 +104,12 @@ export interface SignalOptions extends CallOptions {
   key?: string | undefined;
 }
 
-/** The job that has received a signal. Both fields are undefined with older nodes. */
+/** The job that has received a signal. */
 export interface SignalRecipient<Result = unknown> extends Job<Result> {
   /** A job that has `failed` stores the signal, but reads it only after a retry. */
-  readonly state: JobState | undefined;
+  readonly state: JobState;
   /** Pass this as `after` to `stream` to skip the events that precede the signal. */
-  readonly streamAfter: number | undefined;
+  readonly streamAfter: number;
 }
 
 interface StreamPage<Value> {
@@ -134,7 +136,7 @@ export class Job<Result = unknown> {
     this.#api = api;
     this.id = id;
     this.existed = submitted?.existed ?? false;
-    this.outcome = submitted && (submitted.outcome ?? (submitted.existed ? "existing" : "created"));
+    this.outcome = submitted?.outcome;
   }
 
   /** Waits for the job or its last continuation. Throws `JobFailedError` if that job fails after all retries or is canceled. */
@@ -185,8 +187,7 @@ export class Job<Result = unknown> {
       // A long poll extends its call's deadline, so it would never give up on a wrong address.
       const waitMs = follow && this.#api.transport.hasConnected ? STREAM_POLL_MS : 0;
       const call = new Call("GET", withQuery(`/v1/jobs/${id}/stream`, { after, wait_ms: waitMs }), { waitMs });
-      const read = this.#api.sendPatiently<StreamPage<Value>>(call, signal);
-      const { events, next, done, successor } = await onNewRoute("read the stream", read);
+      const { events, next, done, successor } = await this.#api.sendPatiently<StreamPage<Value>>(call, signal);
       yield* events;
 
       if (done && successor) id = successor;
@@ -196,7 +197,7 @@ export class Job<Result = unknown> {
   }
 
   async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
-    return toJobInfo(await withJobFields((fields) => this.#api.send<WireJob>(readCall(this.id, fields), signal)));
+    return toJobInfo(await this.#api.send<WireJob>(readCall(this.id), signal));
   }
 
   async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
@@ -236,8 +237,8 @@ export class Job<Result = unknown> {
     const { key = randomUUID(), signal } = options;
     const body = `${encodeJson({ name, key }, "name").slice(0, -1)},"value":${encodeJson(value, "value")}}`;
     const call = new Call("POST", `/v1/jobs/${this.id}/signals`, { body });
-    const response = await this.#api.send<WireSignalResult>(call, signal);
-    return toRecipient(new Job<Result>(this.#api, response.job?.id ?? this.id), response);
+    const response = await this.#api.send<WireSignalResult & { job: { id: number } }>(call, signal);
+    return toRecipient(new Job<Result>(this.#api, response.job.id), response);
   }
 
   async delete({ signal }: CallOptions = {}): Promise<void> {
@@ -245,16 +246,14 @@ export class Job<Result = unknown> {
   }
 
   #read(id: number, signal: AbortSignal | undefined): Promise<WireJob> {
-    return withJobFields((fields) => this.#api.sendPatiently<WireJob>(readCall(id, fields), signal));
+    return this.#api.sendPatiently<WireJob>(readCall(id), signal);
   }
 
   /** Waits briefly for the job's next version, and returns `undefined` if the job does not change. */
   async #poll({ id, version }: WireJob, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
     const waitMs = PROGRESS_POLL_MS;
-    const path = `/v1/jobs/${id}/wait?since=${version}&timeout_ms=${waitMs}`;
-    const { job } = await withJobFields((fields) =>
-      this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", `${path}&fields=${fields}`, { waitMs }), signal),
-    );
+    const path = `/v1/jobs/${id}/wait?since=${version}&timeout_ms=${waitMs}&fields=${JOB_INFO_FIELDS}`;
+    const { job } = await this.#api.sendPatiently<{ job?: WireJob }>(new Call("GET", path, { waitMs }), signal);
     return job;
   }
 
@@ -267,19 +266,6 @@ export class Job<Result = unknown> {
   }
 }
 
-/**
- * Requests the fields of a `JobInfo`, and repeats the request without the fields that an older node rejects.
- * @internal
- */
-export async function withJobFields<Response>(send: (fields: string) => Promise<Response>): Promise<Response> {
-  try {
-    return await send(`${BASIC_FIELDS},state,title,index,params`);
-  } catch (error) {
-    if (!(error instanceof RaftqError && error.code === "invalid" && error.details["field"] === "fields")) throw error;
-    return send(BASIC_FIELDS);
-  }
-}
-
 /** @internal */
 export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
   return {
@@ -287,9 +273,9 @@ export function toJobInfo<Result>(job: WireJob): JobInfo<Result> {
     kind: job.kind,
     queue: job.queue,
     name: job.name,
-    state: job.state ?? null,
+    state: job.state,
     status: job.status,
-    title: job.title ?? null,
+    title: job.title,
     index: job.index ?? null,
     params: job.params ?? null,
     payload: job.ops[0]?.args ?? null,
@@ -312,11 +298,11 @@ export function toRecipient<Result>(job: Job<Result>, response: WireSignalResult
   return Object.assign(job, { state: response.state, streamAfter: response.stream_after });
 }
 
-function readCall(id: number, fields: string): Call {
-  return new Call("GET", `/v1/jobs/${id}?fields=${fields}`);
+function readCall(id: number): Call {
+  return new Call("GET", `/v1/jobs/${id}?fields=${JOB_INFO_FIELDS}`);
 }
 
-/** Returns the latest job of a workflow. Older nodes report only the next job of the chain. */
+/** Returns the latest job of a workflow. */
 async function followContinuations<Fields extends ContinuationLinks>(
   first: Fields,
   read: (id: number) => Promise<Fields>,

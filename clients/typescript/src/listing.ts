@@ -1,7 +1,7 @@
 /** Lists and counts jobs. */
 
 import type { Api } from "./api.js";
-import { type JobInfo, toJobInfo, withJobFields } from "./job.js";
+import { JOB_INFO_FIELDS, type JobInfo, toJobInfo } from "./job.js";
 import { withQuery } from "./request.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
@@ -42,7 +42,7 @@ export async function* listJobs(api: Api, options: ListOptions): AsyncGenerator<
   if (order !== "oldest" && order !== "newest") throw invalid("order", "expected oldest or newest");
   const format = { limit: PAGE_JOBS, order: order === "oldest" ? "id" : order };
   const read = (after?: string): Promise<Page<WireJob>> =>
-    withJobFields((fields) => readPage<WireJob>(api, selection, { ...format, fields, after }));
+    readPage<WireJob>(api, selection, { ...format, fields: JOB_INFO_FIELDS, after });
   for await (const page of readPages(read)) yield* page.map(toJobInfo);
 }
 

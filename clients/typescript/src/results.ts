@@ -16,7 +16,7 @@ export class JobOutcome<Result = unknown> {
   readonly status: JobStatus | "deleted";
   readonly failReason: string | null;
   readonly error: string | null;
-  /** One line with the type and message of the error. Null with older nodes. */
+  /** One line with the type and message of the error. */
   readonly summary: string | null;
   private readonly value: unknown;
 

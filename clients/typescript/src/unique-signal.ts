@@ -3,7 +3,6 @@
 import { randomUUID } from "node:crypto";
 import type { Api } from "./api.js";
 import type { JobRequest } from "./definition.js";
-import { onNewRoute } from "./errors.js";
 import { Job, type SignalOptions, type SignalRecipient, toRecipient } from "./job.js";
 import { encodeJson } from "./json.js";
 import type { Submitter } from "./submit/submitter.js";
@@ -27,9 +26,10 @@ export async function sendUniqueSignal<Result>(
 
   const send = async (spec?: string): Promise<SignalRecipient<Result>> => {
     const call = new Call("POST", "/v1/signals", { body: `${fields}${spec ? `,"job":${spec}` : ""}}` });
-    const response = await onNewRoute("signal a job by its unique key", api.dispatch(call, signal));
+    const response = await api.dispatch(call, signal);
     const { id, created } = response as { id: number; created: boolean };
-    return toRecipient(new Job<Result>(api, id, { id, existed: !created }), response as WireSignalResult);
+    const outcome = created ? "created" : "existing";
+    return toRecipient(new Job<Result>(api, id, { id, existed: !created, outcome }), response as WireSignalResult);
   };
   return submit ? submitter.prepareSubmission(submit, send) : api.track(send);
 }

@@ -94,7 +94,6 @@ export class JobWaiter {
 
   #shouldStartPoll(): boolean {
     if (this.#queue.size === 0) return false;
-    if (this.api.transport.isInMemory) return true;
     // Waiting for a short poll merges small polls, which frees their connections.
     const canMerge = this.#queue.size < MAX_IDS && [...this.#polls].some((poll) => poll.isMergeable);
     return this.#polls.size < MAX_POLLS && !canMerge;
@@ -133,12 +132,11 @@ export class JobWaiter {
   }
 
   #chooseWaitMs(jobCount: number): number {
-    const { hasConnected, isInMemory } = this.api.transport;
     // A long poll extends its call's deadline, so it would never give up on a wrong address.
-    if (!hasConnected) return 0;
+    if (!this.api.transport.hasConnected) return 0;
     const freeConnections = MAX_POLLS - this.#polls.size - 1;
     const leavesConnection = freeConnections > Math.ceil(this.#queue.size / MAX_IDS);
-    return leavesConnection || isInMemory ? LONG_POLL_MS : Math.max(MIN_SHORT_POLL_MS, jobCount);
+    return leavesConnection ? LONG_POLL_MS : Math.max(MIN_SHORT_POLL_MS, jobCount);
   }
 }
 

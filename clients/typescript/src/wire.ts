@@ -20,23 +20,16 @@ export type LeaseResult = ItemResult<
   Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms" | "failures"> & { steps?: WireStepPage }
 >;
 
-export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms">, Pick<Schema.Grant, "started" | "replay"> {
-  job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint"> &
-    Pick<Schema.GrantedJob, "tenant" | "failures" | "retries" | "scheduled_at" | "grace_ms"> &
-    Pick<Schema.GrantedJob, "step_outcomes" | "last_attempt" | "final_run"> &
+export interface Grant extends Present<Schema.Grant, "lease" | "lease_ms" | "replay">, Pick<Schema.Grant, "started"> {
+  job: Present<Schema.GrantedJob, "id" | "queue" | "name" | "checkpoint" | "failures" | "retries" | "scheduled_at"> &
+    Pick<Schema.GrantedJob, "tenant" | "grace_ms" | "last_attempt" | "final_run"> &
     Present<Schema.Job, "meta"> & { steps?: WireStepPage };
   op: Pick<Schema.GrantedOp, "kind" | "args" | "attempts" | "timeout_ms">;
 }
 
-type Capability =
-  "offers" | "stop_requests" | "release_causes" | "steps" | "step_outcomes" | "streams" | "declarations" | "summaries";
-
-export type Capabilities = Partial<Pick<Schema.Capabilities, Capability>>;
-
 /** The response to a claim, alone or within a request with lease calls. */
 export interface ClaimResponse {
   jobs?: Grant[];
-  capabilities?: Capabilities;
   waited_ms?: number;
 }
 
@@ -51,7 +44,7 @@ type JobField =
 export type ContinuationLinks = Pick<Schema.Job, "continued_as" | "latest_continuation">;
 
 export interface WireJob
-  extends Present<Schema.Job, JobField>, Pick<Schema.Job, "state" | "title" | "index" | "params">, ContinuationLinks {
+  extends Present<Schema.Job, JobField | "state" | "title">, Pick<Schema.Job, "index" | "params">, ContinuationLinks {
   ops: (Pick<Schema.JobOp, "kind" | "args" | "result"> & {
     history: (Pick<Schema.Attempt, "error"> & Nullable<Pick<Schema.Attempt, "summary">>)[];
   })[];
@@ -83,11 +76,9 @@ export interface WireResultPage extends Present<Schema.ResultPage, "deleted" | "
   results: WireResult[];
 }
 
-/** Older nodes omit these fields. */
 export interface WireSignalResult {
-  job?: { id: number };
-  state?: JobState;
-  stream_after?: number;
+  state: JobState;
+  stream_after: number;
 }
 
 export type WireLogLine = Pick<Schema.LogLine, "serial" | "at" | "text">;

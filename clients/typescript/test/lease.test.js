@@ -2,13 +2,12 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Lease } from "../dist/worker/lease.js";
 
-const CAPABILITIES = { offers: true, release_causes: true };
 const rejection = (code) => ({ ok: false, error: { code, message: "" } });
 
 /** Returns a 3-second lease from a starting claim that was sent at time 0. */
 function startedLease() {
   const grant = { job: { id: 7 }, op: { attempts: 1 }, lease: 9, lease_ms: 3_000, started: true };
-  return new Lease(1, grant, { heartbeatMs: Infinity, timeoutMs: 10_000 }, 0);
+  return new Lease(1, grant, { timeoutMs: 10_000 }, 0);
 }
 
 function runningLease() {
@@ -17,21 +16,16 @@ function runningLease() {
   return lease;
 }
 
-const takeCall = (lease, capabilities = CAPABILITIES) => JSON.parse(lease.takeCall(0, capabilities));
+const takeCall = (lease) => JSON.parse(lease.takeCall(0));
 
 test("run_after_a_slow_claim_renews_the_lease_first", () => {
-  for (const [capabilities, verb] of [
-    [CAPABILITIES, "start"],
-    [{}, "touch"],
-  ]) {
-    const lease = startedLease();
-    assert.equal(lease.tryRun(1_600), false);
-    assert.equal(takeCall(lease, capabilities).do, verb);
-    lease.applyResult({ ok: true }, 2_500);
-    assert.equal(lease.tryRun(2_600), true);
-    assert.equal(lease.dueAt, 3_500);
-    assert.equal(lease.expiresAt, 5_500);
-  }
+  const lease = startedLease();
+  assert.equal(lease.tryRun(1_600), false);
+  assert.equal(takeCall(lease).do, "start");
+  lease.applyResult({ ok: true }, 2_500);
+  assert.equal(lease.tryRun(2_600), true);
+  assert.equal(lease.dueAt, 3_500);
+  assert.equal(lease.expiresAt, 5_500);
 });
 
 test("request_stop_touches_until_a_result_confirms_the_stop", () => {
@@ -105,7 +99,7 @@ test("record_steps_takes_turns_with_a_due_renewal", () => {
   const lease = runningLease();
   const verbs = [0, 1_000, 2_000, 2_000].map((now) => {
     lease.setStepCall({ stepsJson: "[]" });
-    const call = JSON.parse(lease.takeCall(now, CAPABILITIES));
+    const call = JSON.parse(lease.takeCall(now));
     lease.applyResult({ ok: true }, now);
     return `${call.do} ${lease.expiresAt}`;
   });
@@ -118,7 +112,7 @@ test("record_steps_follows_the_earlier_log_lines_in_the_same_request", () => {
   lease.setStepCall({ stepsJson: "[]" });
   for (let line = 0; line < 1_000; line += 1) lease.log.appendText("after");
   const requests = [0, 1].map(() => {
-    const calls = [lease.takeCall(0, CAPABILITIES), lease.takeFollowingRecord()];
+    const calls = [lease.takeCall(0), lease.takeFollowingRecord()];
     lease.applyResult({ ok: true }, 0);
     return calls.map((call) => call && JSON.parse(call).do);
   });

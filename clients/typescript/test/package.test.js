@@ -111,6 +111,12 @@ test("run_real_node_example_passes", async () => {
   assert.match(await run("tsx real-node.mts"), /done\n$/);
 });
 
+test("run_inline_example_passes", async () => {
+  const example = codeBlock("TypeScript inline", "ts", TESTING_PAGE);
+  writeFileSync(join(project, "inline.mts"), `${example}console.log("done");`);
+  assert.match(await run("tsx inline.mts"), /done\n$/);
+});
+
 test("require_without_es_module_support_runs_jobs", async () => {
   const flag = process.features.require_module ? "--no-experimental-require-module" : "";
   assert.equal(await run(`node ${flag} application.cjs`), "done\n");

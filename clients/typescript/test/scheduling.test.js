@@ -1,10 +1,9 @@
-/** Tests conflict policies, groups, limits and resources against a real node and against the test mode. */
+/** Tests conflict policies, groups, limits and resources on a real node. */
 
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
-import { after, before, describe, test } from "node:test";
+import { after, before, test } from "node:test";
 import { defineJob, JobFailedError, PermanentError, Raftq, Snooze } from "raftq";
-import { TestRaftq } from "raftq/testing";
 import { isMergeable } from "../dist/submit/draft.js";
 import { startCluster } from "./support/cluster.js";
 import { until } from "./support/until.js";
@@ -15,19 +14,13 @@ let cluster;
 before(async () => (cluster = await startCluster()));
 after(() => cluster.stop());
 
-const clients = {
-  cluster: () => new Raftq({ servers: cluster.servers, timeoutMs: 60_000 }),
-  memory: () => new TestRaftq(),
-};
+const createClient = () => new Raftq({ servers: cluster.servers, timeoutMs: 60_000 });
 
 /** Returns a client, a name that no other test uses, a definition, and a function that starts a worker. */
-async function setUp(t, createClient) {
+function setUp(t) {
   const raftq = createClient();
   t.after(() => raftq.close());
   const name = randomUUID();
-  // The client retries `busy` until a new node has raised its feature level.
-  await assert.rejects(raftq.group(name).info(), { code: "not_found" });
-
   const task = defineJob("task", { queue: name });
   const work = (handler) =>
     void raftq
@@ -42,116 +35,96 @@ function failOnNull(payload) {
   return payload;
 }
 
-for (const [mode, createClient] of Object.entries(clients)) {
-  describe(mode, () => {
-    test("submit_with_conflict_policies_reports_each_outcome", async (t) => {
-      const { raftq, name: unique, task, work } = await setUp(t, createClient);
-      const jobs = [await raftq.submit(task, 1, { unique }), await raftq.submit(task, 2, { unique })];
-      jobs.push(await raftq.submit(task, null, { unique, onConflict: "replace" }));
-      work(failOnNull);
-      await assert.rejects(jobs[0].result(), JobFailedError);
-      jobs.push(await raftq.submit(task, 3, { unique, onConflict: "retry_failed" }));
-      assert.equal(await jobs[0].result(), 3);
-      assert.deepEqual(
-        jobs.map((job) => job.outcome),
-        ["created", "existing", "replaced", "retried"],
-      );
-    });
+test("submit_with_conflict_policies_reports_each_outcome", async (t) => {
+  const { raftq, name: unique, task, work } = setUp(t);
+  const jobs = [await raftq.submit(task, 1, { unique }), await raftq.submit(task, 2, { unique })];
+  jobs.push(await raftq.submit(task, null, { unique, onConflict: "replace" }));
+  work(failOnNull);
+  await assert.rejects(jobs[0].result(), JobFailedError);
+  jobs.push(await raftq.submit(task, 3, { unique, onConflict: "retry_failed" }));
+  assert.equal(await jobs[0].result(), 3);
+  assert.deepEqual(
+    jobs.map((job) => job.outcome),
+    ["created", "existing", "replaced", "retried"],
+  );
+});
 
-    test("fail_in_a_group_with_max_fails_holds_the_rest_and_runs_the_error_callback", async (t) => {
-      const { raftq, name: group, task, work } = await setUp(t, createClient);
-      await raftq.submit(task, null, { groups: [group], maxFails: 1 });
-      await raftq.submit(task, 1, { groups: [group], maxFails: 1, delayMs: HOUR_MS });
-      const callback = await raftq.submit(task, "alert", { dependsOn: [{ group, statuses: ["error"] }] });
-      work(failOnNull);
-      const { counts, outcome } = await raftq.group(group).wait();
-      assert.equal(counts.failed, 1);
-      assert.equal(counts.onHold, 1);
-      assert.equal(outcome, "error");
-      assert.equal(await callback.result(), "alert");
-    });
+test("fail_in_a_group_with_max_fails_holds_the_rest_and_runs_the_error_callback", async (t) => {
+  const { raftq, name: group, task, work } = setUp(t);
+  await raftq.submit(task, null, { groups: [group], maxFails: 1 });
+  await raftq.submit(task, 1, { groups: [group], maxFails: 1, delayMs: HOUR_MS });
+  const callback = await raftq.submit(task, "alert", { dependsOn: [{ group, statuses: ["error"] }] });
+  work(failOnNull);
+  const { counts, outcome } = await raftq.group(group).wait();
+  assert.equal(counts.failed, 1);
+  assert.equal(counts.onHold, 1);
+  assert.equal(outcome, "error");
+  assert.equal(await callback.result(), "alert");
+});
 
-    test("fail_in_a_group_blocks_its_dependents_only_if_the_job_is_buried", async (t) => {
-      const { raftq, name, task, work } = await setUp(t, createClient);
-      const submitFamily = (onFailure) =>
-        raftq.submitAll([
-          task.with(null, { groups: [name + onFailure], unique: name + onFailure, onFailure }),
-          task.with("parent", { dependsOn: [{ group: name + onFailure }] }),
-        ]);
-      const [buried, blocked] = await submitFamily("bury");
-      const [failed, parent] = await submitFamily("error");
+test("fail_in_a_group_blocks_its_dependents_only_if_the_job_is_buried", async (t) => {
+  const { raftq, name, task, work } = setUp(t);
+  const submitFamily = (onFailure) =>
+    raftq.submitAll([
+      task.with(null, { groups: [name + onFailure], unique: name + onFailure, onFailure }),
+      task.with("parent", { dependsOn: [{ group: name + onFailure }] }),
+    ]);
+  const [buried, blocked] = await submitFamily("bury");
+  const [failed, parent] = await submitFamily("error");
 
-      work(failOnNull);
-      await assert.rejects(buried.result(), { status: "buried" });
-      await assert.rejects(failed.result(), { status: "error" });
-      assert.equal(await parent.result(), "parent");
-      assert.equal((await blocked.info()).status, "blocked");
+  work(failOnNull);
+  await assert.rejects(buried.result(), { status: "buried" });
+  await assert.rejects(failed.result(), { status: "error" });
+  assert.equal(await parent.result(), "parent");
+  assert.equal((await blocked.info()).status, "blocked");
 
-      assert.equal((await raftq.submit(task, 1, { unique: `${name}bury` })).existed, true);
-      assert.equal((await raftq.submit(task, 1, { unique: `${name}error` })).existed, false);
-    });
+  assert.equal((await raftq.submit(task, 1, { unique: `${name}bury` })).existed, true);
+  assert.equal((await raftq.submit(task, 1, { unique: `${name}error` })).existed, false);
+});
 
-    test("succeed_in_a_group_cancels_the_error_callback", async (t) => {
-      const { raftq, name: group, task, work } = await setUp(t, createClient);
-      await raftq.submit(task, 1, { groups: [group] });
-      const callback = await raftq.submit(task, "alert", { dependsOn: [{ group, statuses: ["error"] }] });
-      work(failOnNull);
-      await assert.rejects(callback.result(), { status: "canceled" });
-    });
+test("succeed_in_a_group_cancels_the_error_callback", async (t) => {
+  const { raftq, name: group, task, work } = setUp(t);
+  await raftq.submit(task, 1, { groups: [group] });
+  const callback = await raftq.submit(task, "alert", { dependsOn: [{ group, statuses: ["error"] }] });
+  work(failOnNull);
+  await assert.rejects(callback.result(), { status: "canceled" });
+});
 
-    test("claim_skips_jobs_with_resources_and_describes_the_other_jobs", async (t) => {
-      const { raftq, task, work } = await setUp(t, createClient);
-      const runAt = new Date(Date.now() - HOUR_MS);
-      const gpu = await raftq.submit(task, 1, { resources: { gpu: 0.5 }, priority: -1 });
-      const job = await raftq.submit(task, 2, { tenant: "acme", retries: 2, runAt });
-      work((_, { tenant, failures, retries, scheduledAt }) => [tenant, failures, retries, scheduledAt.getTime()]);
-      assert.deepEqual(await job.result(), ["acme", 0, 2, runAt.getTime()]);
-      assert.equal((await gpu.info()).attempts, 0);
-    });
+test("claim_skips_jobs_with_resources_and_describes_the_other_jobs", async (t) => {
+  const { raftq, task, work } = setUp(t);
+  const runAt = new Date(Date.now() - HOUR_MS);
+  const gpu = await raftq.submit(task, 1, { resources: { gpu: 0.5 }, priority: -1 });
+  const job = await raftq.submit(task, 2, { tenant: "acme", retries: 2, runAt });
+  work((_, { tenant, failures, retries, scheduledAt }) => [tenant, failures, retries, scheduledAt.getTime()]);
+  assert.deepEqual(await job.result(), ["acme", 0, 2, runAt.getTime()]);
+  assert.equal((await gpu.info()).attempts, 0);
+});
 
-    test("snooze_with_a_limit_delays_the_other_jobs_of_the_group", async (t) => {
-      const { raftq, name, task, work } = await setUp(t, createClient);
-      const limits = [`${name}:1`];
-      const [, blocked, last] = await raftq.submitAll([
-        task.with(429, { limits }),
-        task.with(1, { limits }),
-        task.with(2),
-      ]);
-      work((payload) => {
-        if (payload === 429) throw new Snooze(HOUR_MS, { limit: name });
-      });
-      await last.result();
-      assert.equal((await blocked.info()).attempts, 0);
-    });
-
-    test("snooze_with_a_foreign_limit_snoozes_only_the_job", async (t) => {
-      const { raftq, task, work } = await setUp(t, createClient);
-      const job = await raftq.submit(task, 1);
-      work(() => Promise.reject(new Snooze(HOUR_MS, { limit: "other" })));
-      await until(async () => (await job.info()).status === "delayed");
-      assert.equal((await job.info()).attempts, 1);
-    });
+test("snooze_with_a_limit_delays_the_other_jobs_of_the_group", async (t) => {
+  const { raftq, name, task, work } = setUp(t);
+  const limits = [`${name}:1`];
+  const [, blocked, last] = await raftq.submitAll([task.with(429, { limits }), task.with(1, { limits }), task.with(2)]);
+  work((payload) => {
+    if (payload === 429) throw new Snooze(HOUR_MS, { limit: name });
   });
-}
+  await last.result();
+  assert.equal((await blocked.info()).attempts, 0);
+});
+
+test("snooze_with_a_foreign_limit_snoozes_only_the_job", async (t) => {
+  const { raftq, task, work } = setUp(t);
+  const job = await raftq.submit(task, 1);
+  work(() => Promise.reject(new Snooze(HOUR_MS, { limit: "other" })));
+  await until(async () => (await job.info()).status === "delayed");
+  assert.equal((await job.info()).attempts, 1);
+});
 
 test("submit_with_a_different_limit_warns_once", async (t) => {
-  const { raftq, name, task } = await setUp(t, clients.cluster);
+  const { raftq, name, task } = setUp(t);
   const emitWarning = t.mock.method(process, "emitWarning", () => undefined);
   for (const rate of ["5/s", "6/s", "6/s"]) await raftq.submit(task, 1, { limits: [`${name}:${rate}`] });
   assert.equal(emitWarning.mock.callCount(), 1);
   assert.match(emitWarning.mock.calls[0].arguments[0], /keeps its limit of 5\/s instead of 6\/s/);
-});
-
-test("drain_with_a_rate_runs_one_period_at_a_time", async () => {
-  const raftq = new TestRaftq();
-  const task = defineJob("task", { limits: ["smtp:2/m"] });
-  const worker = raftq.worker().handle(task, () => null);
-  await raftq.submitAll([1, 2, 3].map((n) => task.with(n)));
-  await raftq.drain(worker);
-  assert.equal(raftq.jobs()[2].status, "queued");
-  raftq.advance(60_000);
-  await raftq.drain(worker);
-  assert.equal(raftq.jobs()[2].status, "success");
 });
 
 test("merge_accepts_only_the_default_conflict_policy", () => {
@@ -160,7 +133,7 @@ test("merge_accepts_only_the_default_conflict_policy", () => {
 });
 
 test("start_batch_leaves_earlier_jobs_behind", async (t) => {
-  const { raftq, name, task } = await setUp(t, clients.cluster);
+  const { raftq, name, task } = setUp(t);
   await raftq.submit(task, null, { groups: [name] });
   await raftq.group(name).startBatch();
   assert.equal((await raftq.group(name).info()).total, 0);

@@ -76,19 +76,22 @@ describe("suspension", { concurrency: true }, () => {
 
   test("reject_unrelated_promise_after_a_suspension_still_ends_the_process", async () => {
     const program = `
-      import { defineJob } from "raftq";
-      import { TestRaftq } from "raftq/testing";
-      const raftq = new TestRaftq();
-      const flow = defineJob("flow");
+      import { setTimeout as sleep } from "node:timers/promises";
+      import { defineJob, Raftq } from "raftq";
+      const raftq = new Raftq({ servers: ${JSON.stringify(cluster.servers)}, timeoutMs: 60_000 });
+      const flow = defineJob("flow", { queue: "unrelated" });
       const { emit } = process;
-      await raftq.submit(flow);
-      await raftq.drain(raftq.worker().handle(flow, (_, job) => {
+      const submitted = await raftq.submit(flow);
+      const worker = raftq.worker().handle(flow, (_, job) => {
         job.waitFor("branch").catch(() => {
           process.emit = emit;
           throw new Error("wrapped");
         });
         return job.waitFor("main");
-      }));
+      });
+      void worker.run();
+      while ((await submitted.info()).status !== "blocked") await sleep(10);
+      await worker.stop();
       Promise.reject(new Error("unrelated"));`;
     const options = { cwd: new URL("..", import.meta.url) };
     const exit = promisify(execFile)(process.execPath, ["--input-type=module", "--eval", program], options);

@@ -1,9 +1,13 @@
+/** The inline mode gives a node's result, or refuses. */
+
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
-import { defineJob } from "raftq";
-import { TestRaftq } from "raftq/testing";
+import { defineJob, PermanentError, Snooze } from "raftq";
+import { startNode, TestRaftq } from "raftq/testing";
 import { aborted } from "./support/until.js";
+
+const REFUSAL = { code: "unsupported", message: /startNode/ };
+const QUIET = { onFailed: () => undefined, onError: () => undefined };
 
 const ping = defineJob("ping");
 const pong = defineJob("pong");
@@ -35,68 +39,91 @@ test("drain_two_workers_runs_the_jobs_that_handlers_submit", async () => {
   assert.equal(pinger.running, false);
 });
 
-test("advance_past_the_backoff_runs_the_retry", async () => {
+test("drain_plain_jobs_agrees_with_a_node", async (t) => {
+  const node = await startNode();
+  t.after(() => node.stop());
+  const handlers = {
+    describe: (job) => [job.id, job.name, job.queue, job.meta, job.attempt, job.failures, job.retries, job.checkpoint],
+    progress: (job) => job.progress(2n ** 60n),
+    error: () => Promise.reject("down"),
+    permanent: () => Promise.reject(Object.assign(new PermanentError("declined"), { stack: "declined" })),
+    unsendable: () => ({ toJSON: () => NaN }),
+  };
+  const options = { name: "a b", meta: { user: 1 }, backoff: { baseMs: 1 }, timeLimitMs: 60_000, gracePeriodMs: 0 };
+  const requests = Object.keys(handlers).map((name) =>
+    ping.with(name, { ...options, retries: name === "error" ? 0 : 3 }),
+  );
+  const runAll = async (raftq) => {
+    const jobs = await raftq.submitAll([...requests, pong.with("unserved")]);
+    const worker = raftq.worker(QUIET).handle(ping, (name, job) => handlers[name](job));
+    void worker.run();
+    const results = await Promise.all(jobs.slice(0, -1).map((job) => job.result().catch((error) => error.message)));
+    await worker.stop();
+    return { jobs, results };
+  };
+  // The stack of the client's own error differs between the two runs.
+  const comparable = (info) => ({ ...info, title: undefined, error: info.error?.split("\n")[0] });
+
+  const inline = new TestRaftq();
+  const [actual, expected] = [await runAll(inline), await runAll(node.raftq)];
+
+  assert.deepEqual(actual.results, expected.results);
+  const expectedJobs = await Promise.all(expected.jobs.map((job) => job.info()));
+  assert.deepEqual(inline.jobs().map(comparable), expectedJobs.map(comparable));
+});
+
+test("submit_with_an_option_that_needs_a_node_is_refused", async () => {
   const raftq = new TestRaftq();
-  const worker = raftq.worker({ onFailed: () => undefined }).handle(ping, () => assert.fail("always"));
-  await raftq.submit(ping, null, { retries: 1, backoff: { baseMs: 1_000 } });
-  const states = [];
-  for (const ms of [0, 999, 1]) {
-    raftq.advance(ms);
-    await raftq.drain(worker);
-    states.push(raftq.jobs().map(({ status, attempts }) => `${status} ${attempts}`));
+  const cases = [{ delayMs: 1 }, { unique: "a" }, { priority: 1 }, { limits: ["smtp:1"] }, { groups: ["g"] }];
+  for (const options of [...cases, { queue: "bad queue" }, { retries: -1 }, { spec: { lost_limit: 1 } }]) {
+    await assert.rejects(raftq.submit(ping, null, options), REFUSAL);
   }
-  assert.deepEqual(states.flat(), ["delayed 1", "delayed 1", "buried 2"]);
+  assert.deepEqual(raftq.jobs(), []);
 });
 
-test("advance_to_the_time_limit_aborts_the_running_handler", async () => {
+test("call_that_needs_a_node_is_refused", async () => {
   const raftq = new TestRaftq();
-  const worker = raftq.worker({ onFailed: () => undefined }).handle(ping, async (_, { signal }) => {
-    raftq.advance(3_600_000);
-    await aborted(signal);
-    throw signal.reason;
+  const job = await raftq.submit(ping, null, { idempotencyKey: "a" });
+
+  await assert.rejects(raftq.submit(ping, null, { idempotencyKey: "a" }), REFUSAL);
+  await assert.rejects(job.sendSignal("go"), REFUSAL);
+  await assert.rejects(job.cancel(), REFUSAL);
+  await assert.rejects(raftq.countJobs(), REFUSAL);
+  await assert.rejects(raftq.schedules.set("poll", ping.with(1), { everyMs: 1_000 }), REFUSAL);
+  await assert.rejects(raftq.request("GET", "/v1/queues"), REFUSAL);
+  assert.throws(() => raftq.advance(1), REFUSAL);
+});
+
+const NEEDS_NODE = {
+  step: (job, effects) => job.step("charge", () => effects.push("charged")).catch(() => "caught"),
+  sleep: (job) => job.sleep("nap", 1),
+  wait: (job) => job.waitFor("answer"),
+  continuation: (job) => job.continueAs(pong.with(1)),
+  caught_refusal: (job) => job.inputs().catch(() => "caught"),
+  snooze: () => Promise.reject(new Snooze(0)),
+  retry: () => Promise.reject(new Error("down")),
+  timeout: (job) => aborted(job.signal),
+};
+
+for (const [name, handler] of Object.entries(NEEDS_NODE)) {
+  test(`drain_handler_with_a_${name}_is_refused_and_has_no_result`, async () => {
+    const raftq = new TestRaftq();
+    const effects = [];
+    const job = await raftq.submit(ping, null, { retries: 1, timeLimitMs: name === "timeout" ? 1 : undefined });
+
+    await assert.rejects(raftq.drain(raftq.worker(QUIET).handle(ping, (_, job) => handler(job, effects))), REFUSAL);
+
+    await assert.rejects(job.result(), REFUSAL);
+    assert.throws(() => raftq.jobs(), REFUSAL);
+    assert.deepEqual(effects, []);
   });
-  await raftq.submit(ping, null, { timeLimitMs: 3_600_000 });
-  await raftq.drain(worker);
-  assert.deepEqual(
-    raftq.jobs().map(({ status, failReason }) => [status, failReason]),
-    [["buried", "time"]],
-  );
-});
-
-test("drain_with_a_limit_group_respects_the_limit", async () => {
-  const raftq = new TestRaftq();
-  let running = 0;
-  const worker = raftq.worker({ concurrency: 8 }).handle(ping, async () => {
-    const observed = ++running;
-    await nextTurn();
-    running -= 1;
-    return observed;
-  });
-  await raftq.submitAll(Array.from({ length: 6 }, () => ping.with(null, { limits: ["smtp:2"] })));
-  await raftq.drain(worker);
-  assert.equal(Math.max(...raftq.jobs().map((job) => job.result)), 2);
-});
-
-test("use_ignored_options_warns_once_about_each", async (t) => {
-  const emitWarning = t.mock.method(process, "emitWarning", () => undefined);
-  const raftq = new TestRaftq();
-  await raftq.submit(ping, 1, { retries: 1, onFailure: "error", spec: { priority: 1, needs: null } });
-  await raftq.drain(raftq.worker({ leaseMs: 1_000 }).handle(ping, () => null));
-  for (const n of [1, 2]) await raftq.submit(ping, n, { leaseMs: 1_000, spec: { lost_limit: 1 } });
-  await raftq.schedules.set("poll", ping.with(1), { everyMs: 1_000, overlap: "skip" });
-  assert.deepEqual(
-    emitWarning.mock.calls.map((call) => /ignores the option '(\w+)'/.exec(call.arguments[0])[1]),
-    ["leaseMs", "lost_limit", "everyMs", "overlap"],
-  );
-});
-
-test("send_request_or_filter_is_unsupported", async () => {
-  const raftq = new TestRaftq();
-  await assert.rejects(raftq.request("GET", "/v1/queues"), { code: "unsupported" });
-  await assert.rejects(raftq.countJobs({ filter: "priority < 0" }), { code: "unsupported" });
-});
+}
 
 test("drain_with_a_worker_that_cannot_run_rejects", async () => {
   const raftq = new TestRaftq();
   await assert.rejects(raftq.drain(raftq.worker()), { code: "invalid" });
+});
+
+test("create_worker_with_a_removed_option_names_its_replacement", () => {
+  assert.throws(() => new TestRaftq().worker({ heartbeatMs: 100 }), { code: "invalid", message: /removed.*leaseMs/ });
 });

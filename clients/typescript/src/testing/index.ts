@@ -1,58 +1,47 @@
-/** For an application's tests: a real node, and a client that needs no cluster. */
+/** For an application's tests: a real node, and an inline mode for machines without one. */
 
 import { Raftq } from "../client.js";
 import type { JobDefinition } from "../definition.js";
 import { type JobInfo, toJobInfo } from "../job.js";
-import { copyJson } from "../json.js";
-import { checkRange } from "../validate.js";
 import { LeaseKeeper } from "../worker/keeper.js";
 import type { Worker } from "../worker/worker.js";
-import { MemoryCluster } from "./cluster.js";
-import { warnAboutFields } from "./ignored-options.js";
-import { toWireJob } from "./job.js";
-import { unsupportedError } from "./listing.js";
+import { InlineTransport, unsupportedError } from "./inline.js";
 
 export { type NodeOptions, startNode, type TestNode } from "./node.js";
 
+/** Only a node computes a job's title. */
+export type RecordedJob<Result = unknown> = Omit<JobInfo<Result>, "title">;
+
 /**
- * A `Raftq` that keeps its jobs in memory. Delays, backoff and steps use a simulated clock that only `advance` moves.
- *
- * This class is frozen: it gains no features, and warns about each option that it does not model. Prefer `startNode`.
+ * A `Raftq` that records submissions and calls plain handlers, without a node. Everything else, such as steps, signals,
+ * delays and retries, fails with the code `unsupported`. Test those with `startNode`.
  */
 export class TestRaftq extends Raftq {
-  readonly #cluster: MemoryCluster;
+  readonly #transport: InlineTransport;
 
   constructor() {
-    const cluster = new MemoryCluster();
-    super(
-      {},
-      {
-        transport: cluster,
-        runKeeper: (settings, port) => {
-          warnAboutFields({ lease_ms: settings.leaseMs });
-          return new LeaseKeeper(cluster, settings, port).run();
-        },
-      },
-    );
-    this.#cluster = cluster;
+    const transport = new InlineTransport();
+    super({}, { transport, runKeeper: (settings, port) => new LeaseKeeper(transport, settings, port).run() });
+    this.#transport = transport;
   }
 
-  /** Always rejects, because only a real node implements the HTTP API. */
+  /** Always rejects, because only a node implements the HTTP API. */
   override request<Response = unknown>(...[method, path]: Parameters<Raftq["request"]>): Promise<Response> {
-    return Promise.reject(unsupportedError(`send ${method} ${path}`));
+    return Promise.reject(this.#transport.refuse(`send ${method} ${path}`));
   }
 
   /** Returns all jobs, or the jobs of one definition, in the order of submission. */
-  jobs(): JobInfo[];
-  jobs<Result, Input>(definition: JobDefinition<unknown, Result, Input>): (JobInfo<Result> & { payload: Input })[];
-  jobs(definition?: JobDefinition): JobInfo[] {
-    const jobs = [...this.#cluster.store.jobs.values()].map((job) => toJobInfo(copyJson(toWireJob(job))));
+  jobs(): RecordedJob[];
+  jobs<Result, Input>(definition: JobDefinition<unknown, Result, Input>): (RecordedJob<Result> & { payload: Input })[];
+  jobs(definition?: JobDefinition): RecordedJob[] {
+    const jobs = this.#transport.listJobs().map((job) => toJobInfo(job));
+    for (const job of jobs) Reflect.deleteProperty(job, "title");
     return jobs.filter((job) => definition === undefined || job.kind === definition.kind);
   }
 
   /**
-   * Runs the workers until they have no ready job left, including the jobs that their handlers submit. A worker that
-   * was already running keeps running.
+   * Runs the workers until they have no job left, including the jobs that their handlers submit. Rejects if a handler has
+   * needed a node. A worker that was already running keeps running.
    */
   async drain(...workers: Worker[]): Promise<void> {
     const controller = new AbortController();
@@ -61,16 +50,15 @@ export class TestRaftq extends Raftq {
     const workerIds = workers.map((worker) => worker.id);
 
     try {
-      await Promise.race([this.#cluster.untilIdle(workerIds, signal), ...runs]);
+      await Promise.race([this.#transport.untilIdle(workerIds, signal), ...runs]);
     } finally {
       controller.abort();
       await Promise.allSettled(runs);
     }
   }
 
-  /** Moves the simulated clock forward, which ends delays, sleeps and waits for signals, and counts toward time limits. */
-  advance(ms: number): void {
-    this.#cluster.store.advance(checkRange("ms", ms, 0, Number.MAX_SAFE_INTEGER));
-    this.#cluster.notify();
+  /** Always throws, because only a node has a clock. */
+  advance(ms: number): never {
+    throw unsupportedError(`skip ${ms} ms`);
   }
 }

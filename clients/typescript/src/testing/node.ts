@@ -162,11 +162,20 @@ class NodeProcess {
   static async spawn(binary: string): Promise<NodeProcess> {
     const [api, peer] = await findFreeAddresses();
     const directory = mkdtempSync(join(tmpdir(), "raftq-test-"));
-    const args = ["node", "--data-dir", join(directory, "data"), "--api", api, "--peer", peer, "--pool-size", "0"];
+    const args = [
+      "node",
+      "--test-clock",
+      "--data-dir",
+      join(directory, "data"),
+      "--api",
+      api,
+      "--peer",
+      peer,
+      "--pool-size",
+      "0",
+    ];
     // The settings of a developer's own node must not reach this one.
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTQ_")));
-    // An older binary ignores the variable, but would reject the flag.
-    env.RAFTQ_TEST_CLOCK = "1";
 
     const log = openSync(join(directory, "node.log"), "a");
     try {

@@ -78,8 +78,6 @@ export interface Transport {
   learnMembers?(members: readonly string[], cluster: string | undefined): void;
   /** Whether any server has accepted a connection yet, which tells an outage from a wrong address. */
   readonly hasConnected: boolean;
-  /** Set if requests need no connection, and a long poll never times out. */
-  readonly isInMemory?: boolean;
   /** Retries `call` until `deadline`, a `monotonicNow()` time, and returns the decoded response body. */
   send(call: Call, deadline: number, signal?: AbortSignal): Promise<unknown>;
   close(): void;

@@ -3,7 +3,7 @@
 import { format } from "node:util";
 import type { Api } from "../api.js";
 import { type JobDefinition, parsePayload } from "../definition.js";
-import { hasCode, needsUpgradeError, RaftqError } from "../errors.js";
+import { hasCode, RaftqError } from "../errors.js";
 import { checkStorable, encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { withQuery } from "../request.js";
@@ -11,7 +11,7 @@ import { type JobOutcome, readOutcomes } from "../results.js";
 import type { Submitter } from "../submit/submitter.js";
 import { monotonicNow } from "../timers.js";
 import { Call } from "../transport/call.js";
-import type { Capabilities, Grant, WireStepPage } from "../wire.js";
+import type { Grant, WireStepPage } from "../wire.js";
 import { EmittedValues } from "../workflow/emitted.js";
 import { isCausedByRunEnd, StepFailedError } from "../workflow/errors.js";
 import type { ReplayQuery } from "../workflow/follower.js";
@@ -82,9 +82,9 @@ export class Attempt implements ActiveJob {
   payload: unknown;
   readonly meta: Record<string, unknown>;
   readonly attempt: number;
-  failures: number | null;
-  readonly retries: number | null;
-  readonly scheduledAt: Date | null;
+  failures: number;
+  readonly retries: number;
+  readonly scheduledAt: Date;
   readonly tenant: string | null;
   readonly lease: number;
   readonly checkpoint: unknown;
@@ -92,7 +92,6 @@ export class Attempt implements ActiveJob {
   failureCause: unknown;
   readonly #slot: number;
   readonly #grant: Grant;
-  readonly #capabilities: Capabilities;
   readonly #session: AttemptSession;
   readonly #scope = new HandlerScope();
   readonly #work = new OutsideWork();
@@ -110,7 +109,7 @@ export class Attempt implements ActiveJob {
   #abortReason: JobAbortedError | undefined;
   #finished = false;
 
-  constructor({ slot, grant, attempt, capabilities }: AttemptData, session: AttemptSession) {
+  constructor({ slot, grant, attempt }: AttemptData, session: AttemptSession) {
     const { job, op, lease } = grant;
     this.id = job.id;
     this.kind = op.kind;
@@ -119,16 +118,15 @@ export class Attempt implements ActiveJob {
     this.payload = op.args ?? null;
     this.meta = job.meta ?? {};
     this.attempt = attempt;
-    this.failures = job.failures ?? null;
-    this.retries = job.retries ?? null;
-    this.scheduledAt = job.scheduled_at === undefined ? null : new Date(job.scheduled_at);
+    this.failures = job.failures;
+    this.retries = job.retries;
+    this.scheduledAt = new Date(job.scheduled_at);
     this.tenant = job.tenant ?? null;
     this.lease = lease;
     this.checkpoint = job.checkpoint ?? null;
 
     this.#slot = slot;
     this.#grant = grant;
-    this.#capabilities = capabilities;
     this.#session = session;
   }
 
@@ -157,7 +155,6 @@ export class Attempt implements ActiveJob {
     this.#output({ type: "log", slot: this.#slot, text: truncate(format(...values)) });
   };
   readonly emit = (value: unknown): void => {
-    if (!this.#capabilities.streams) throw needsUpgradeError("emit a value");
     const valueJson = encodeWithinLimit("value", value);
     checkStorable(valueJson, "value");
     const action = this.#run?.currentAction;
@@ -201,9 +198,8 @@ export class Attempt implements ActiveJob {
 
   /** Without a receipt, the cluster would assume that the handler has read every signal. */
   withReceipt(outcome: Outcome): Outcome {
-    const { replay, job } = this.#grant;
     const isFinish = outcome.type !== "release" && outcome.type !== "suspension";
-    if (!replay || !isFinish || !(job.steps || this.#run)) return outcome;
+    if (!isFinish || !(this.#grant.job.steps || this.#run)) return outcome;
     const isStepError = this.failureCause instanceof StepFailedError;
     const receipt = this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success", isStepError) ?? {};
     return Object.assign({}, outcome, { receipt });
@@ -217,7 +213,7 @@ export class Attempt implements ActiveJob {
   /** Whether the job does not run again after this failure. */
   isFinalFailure({ retryable, raisedByHandler }: FailureOutcome): boolean {
     if (!retryable) return true;
-    if ((this.failures ?? 0) < (this.#run?.ownRetries ?? this.retries ?? 0)) return false;
+    if (this.failures < (this.#run?.ownRetries ?? this.retries)) return false;
     return raisedByHandler === true || !this.#run?.earnsFinalRun;
   }
 
@@ -228,7 +224,7 @@ export class Attempt implements ActiveJob {
     try {
       if (steps) this.#history = await this.#readHistory(steps);
       if (this.#abortReason || !registration) return UNSTARTED;
-      if (steps || final_run || this.#grant.replay?.backoffs?.length) this.#run = this.#workflow;
+      if (steps || final_run || this.#grant.replay.backoffs?.length) this.#run = this.#workflow;
       this.#work.isWatchedFromStart = registration.isWorkflow !== false;
 
       const handlerOutcome = await new Promise<Outcome>((resolve) => {
@@ -263,9 +259,8 @@ export class Attempt implements ActiveJob {
     return interruption !== undefined && !interruption.continuation && !this.#run?.currentAction;
   }
 
-  get #emittedValues(): EmittedValues | undefined {
-    const { replay } = this.#grant;
-    return (this.#emitted ??= replay && new EmittedValues(replay, (json) => this.#sendValue(json)));
+  get #emittedValues(): EmittedValues {
+    return (this.#emitted ??= new EmittedValues(this.#grant.replay, (json) => this.#sendValue(json)));
   }
 
   get #jobSignal(): AbortSignal {
@@ -290,7 +285,6 @@ export class Attempt implements ActiveJob {
     return {
       grant: this.#grant,
       grantedAt: this.#grantedAt,
-      supportsSteps: this.#capabilities.steps === true,
       compensatesOnCancel: this.#registration?.options.compensateOnCancel === true,
       pendingWorkTimeoutMs: session.settings.pendingWorkTimeoutMs,
       isPatient: session.patientJobs.delete(this.id),
@@ -299,7 +293,7 @@ export class Attempt implements ActiveJob {
       slot,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       emitted: this.#emittedValues,
-      failures: () => this.failures ?? 0,
+      failures: () => this.failures,
       abortReason: () => {
         session.receivePending();
         return this.#abortReason;
@@ -329,15 +323,11 @@ export class Attempt implements ActiveJob {
     if (patientJobs.size > MAX_PATIENT_JOBS) patientJobs.delete(oldest);
 
     // The suspension is sent only when the handler has ended, but a branch can outlive the handler.
-    const { replay, job } = this.#grant;
     const outcome = this.#run?.interruption?.outcome;
-    if (!this.#finished && job.step_outcomes && outcome?.type === "suspension") {
+    if (!this.#finished && outcome?.type === "suspension") {
       outcome.resume = true;
-    } else if (replay) {
-      this.#session.send({ type: "resume", slot: this.#slot, job: this.id, lease: this.lease });
     } else {
-      const message = `cannot resume job ${this.id}, which was suspended during work outside steps: this needs feature level 14; move that work into a step`;
-      this.#session.warn(new RaftqError("unsupported", message));
+      this.#session.send({ type: "resume", slot: this.#slot, job: this.id, lease: this.lease });
     }
   }
 
@@ -410,7 +400,7 @@ export class Attempt implements ActiveJob {
 
   /** The handler has had the chance to compensate for its own error, but not for one that an abort has caused. */
   #markRaised(outcome: Outcome): Outcome {
-    if (outcome.type !== "failure" || !this.#grant.job.step_outcomes) return outcome;
+    if (outcome.type !== "failure") return outcome;
     // An abort causes neither a permanent error nor the stored failure of a step.
     const isRaised = !this.#abortReason || !outcome.retryable;
     return isRaised ? { ...outcome, raisedByHandler: true } : outcome;
@@ -477,10 +467,7 @@ export class Attempt implements ActiveJob {
   }
 
   #emitOutsideSteps(json: string): void {
-    if (this.#isUnwinding) return;
-    if (this.#emittedValues) return this.#emittedValues.add(json);
-    // An older cluster stores no count, which leaves only the position of the replay.
-    this.#output({ type: "emit", slot: this.#slot, json: `{"value":${json}}` });
+    if (!this.#isUnwinding) this.#emittedValues.add(json);
   }
 
   #sendValue(json: string): void {

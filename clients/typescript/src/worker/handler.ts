@@ -43,12 +43,12 @@ export interface ActiveJob<Payload = unknown> {
   readonly meta: Record<string, unknown>;
   /** Starts at 1, and also increases after a snooze, a suspension or a shutdown. */
   readonly attempt: number;
-  /** The retries used since the last recorded step. If this equals `retries`, a failure is final. Null with older nodes. */
-  readonly failures: number | null;
-  /** The retry limit. Null with older nodes. */
-  readonly retries: number | null;
-  /** When the job was meant to start: its schedule's occurrence, its start time or its submission. Null with older nodes. */
-  readonly scheduledAt: Date | null;
+  /** The retries used since the last recorded step. If this equals `retries`, a failure is final. */
+  readonly failures: number;
+  /** The retry limit. */
+  readonly retries: number;
+  /** When the job was meant to start: its schedule's occurrence, its start time or its submission. */
+  readonly scheduledAt: Date;
   readonly tenant: string | null;
   /** Increases with every claim, so that an external system can use the number as a fencing token. */
   readonly lease: number;

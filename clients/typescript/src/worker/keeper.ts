@@ -170,8 +170,8 @@ export class LeaseKeeper {
     while (this.#sendDueCalls(now));
     for (const [slot, target] of this.#resumptions) if (!this.#leases.has(slot)) void this.#resume(slot, target);
     if (!this.#offer && this.#claimableSlots() > 0) void this.#claim();
-    if (this.#leases.size > 0 && this.#api.capabilities.stop_requests) this.#stops.watch();
-    if (this.#phase === "stopping" && !this.#mightHaveToRunJob()) {
+    if (this.#leases.size > 0) this.#stops.watch();
+    if (this.#phase === "stopping") {
       this.#phase = "stopped";
       this.#outbox.push({ type: "stopped" });
     }
@@ -190,7 +190,6 @@ export class LeaseKeeper {
     this.#sessionStuck = this.#watchdog.isStuck(now);
     if (wasStuck || !this.#sessionStuck) return;
     this.#stopClaiming();
-    if (!this.#api.capabilities.release_causes) return;
     const firstRevoked = this.#handoff.revokeUndecided();
     for (const lease of this.#leases.values()) {
       if (lease.ticket !== undefined && lease.ticket >= firstRevoked) this.#complete(lease, UNSTARTED);
@@ -222,12 +221,6 @@ export class LeaseKeeper {
     this.#members = members;
     const report = this.#contact.check(outage, now);
     if (report) this.#outbox.push({ type: "warning", error: report });
-  }
-
-  /** Without release causes, a job that a request in flight starts cannot be returned. */
-  #mightHaveToRunJob(): boolean {
-    if (this.#api.capabilities.release_causes) return false;
-    return this.#offer !== undefined || [...this.#leases.values()].some((lease) => !lease.running);
   }
 
   #shouldExit(now: number): boolean {
@@ -276,7 +269,7 @@ export class LeaseKeeper {
     const calls: LeaseCall[] = [];
     let bytes = 0;
     for (const lease of candidates) {
-      const json = lease.takeCall(now, this.#api.capabilities);
+      const json = lease.takeCall(now);
       const record = lease.takeFollowingRecord();
       bytes += Buffer.byteLength(json) + Buffer.byteLength(record ?? "");
       if (calls.length > 0 && bytes > MAX_BATCH_BYTES) {
@@ -376,7 +369,7 @@ export class LeaseKeeper {
   #reportRejection({ slot, grant, attempt, outcome }: Lease, sent: Outcome | undefined, cause: WireError): void {
     this.#report("warning", `update job ${grant.job.id}`, errorFromWire(cause));
     if (outcome?.type !== "failure" || outcome === sent) return;
-    this.#outbox.push({ type: "failed", slot, grant, attempt, capabilities: {}, failure: outcome, cause });
+    this.#outbox.push({ type: "failed", slot, grant, attempt, failure: outcome, cause });
   }
 
   #reportOverdue(lease: Lease): void {
@@ -435,13 +428,11 @@ export class LeaseKeeper {
   #dispatch(lease: Lease): void {
     if (lease.running || lease.outcome || lease.inFlight) return;
     const { slot, grant, attempt } = lease;
-    const isReturnable = !lease.started || this.#api.capabilities.release_causes === true;
-    if (lease.stopCause || this.#closeDeadline !== undefined || (isReturnable && !this.#wantsJobs)) {
+    if (lease.stopCause || this.#closeDeadline !== undefined || !this.#wantsJobs) {
       this.#complete(lease, UNSTARTED);
     } else if (lease.tryRun(monotonicNow())) {
       lease.ticket = this.#handoff.issue();
-      const { capabilities } = this.#api;
-      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt, isReturnable, capabilities });
+      this.#outbox.push({ type: "run", slot, ticket: lease.ticket, grant, attempt });
     }
   }
 

@@ -1,11 +1,11 @@
 /** The state of one claimed job: which lease call is due next, and what each result means. This module does no I/O. */
 
 import { monotonicNow } from "../timers.js";
-import type { Capabilities, Grant, LeaseResult, WireError, WireReceipt } from "../wire.js";
+import type { Grant, LeaseResult, WireError, WireReceipt } from "../wire.js";
 import { outcomeOfRejectedSteps } from "../workflow/rejection.js";
 import { LogBuffer } from "./log-buffer.js";
-import type { FailureOutcome, KeeperSettings, Outcome, RecordResult, StepCall, StopCause } from "./protocol.js";
-import { appendSummary, truncate } from "./text.js";
+import type { KeeperSettings, Outcome, RecordResult, StepCall, StopCause } from "./protocol.js";
+import { truncate } from "./text.js";
 
 const LOST_CODES = ["stale_lease", "not_claimed", "not_found", "finished"];
 const REJECTED_CODES = ["invalid", "too_large", "conflict", "aborted"];
@@ -105,14 +105,14 @@ export class Lease {
   }
 
   get renewalIntervalMs(): number {
-    return Math.min(this.#leaseMs / 3, MAX_RENEWAL_INTERVAL_MS, this.settings.heartbeatMs);
+    return Math.min(this.#leaseMs / 3, MAX_RENEWAL_INTERVAL_MS);
   }
 
   get renewalDueAt(): number {
     return this.#renewedAt + this.renewalIntervalMs;
   }
 
-  /** Whether the next call needs its own request. An older cluster rejects a whole request that delays a limit group. */
+  /** Whether the next call needs its own request. A limit delay has its own deadline, and can become a plain snooze. */
   get alone(): boolean {
     return this.isSuspect || this.#delaysLimit();
   }
@@ -157,9 +157,8 @@ export class Lease {
     this.stuckAt = Math.min(this.stuckAt, now + graceMs + STUCK_AFTER_GRACE_MS);
   }
 
-  /** An older cluster recalls only prefetched jobs, and this worker prefetches nothing. */
   requestRecall(): void {
-    if (this.grant.replay) this.recall ??= "requested";
+    this.recall ??= "requested";
   }
 
   setStepCall(call: StepCall): void {
@@ -181,7 +180,7 @@ export class Lease {
   }
 
   /** Returns the next call as JSON, and marks that call as in flight. Updates always precede the outcome. */
-  takeCall(now: number, capabilities: Capabilities): string {
+  takeCall(now: number): string {
     const target = this.#target;
     if (this.stepCall && this.#recordsNext(now)) {
       this.inFlight = "record";
@@ -192,11 +191,10 @@ export class Lease {
     if (!this.#touchNeeded || this.outcome) this.#unconfirmedUpdate ??= this.#takeUpdate(now);
     if (this.outcome && this.#unconfirmedUpdate === undefined) {
       this.inFlight = "outcome";
-      return `{${target},${encodeOutcome(this.#limitReceipt(this.outcome), this.settings, capabilities)}}`;
+      return `{${target},${encodeOutcome(this.#limitReceipt(this.outcome), this.settings)}}`;
     }
 
-    // On a cluster without offers, `start` does not renew the lease of a job that has started.
-    const needsStart = !this.running && !this.outcome && (!this.started || capabilities.offers);
+    const needsStart = !this.running && !this.outcome;
     this.inFlight = this.#previousVerb = needsStart ? "start" : "touch";
     this.#touchNeeded = false;
     return `{${target},"do":"${this.inFlight}"${this.#unconfirmedUpdate ?? ""}}`;
@@ -352,7 +350,7 @@ export class Lease {
   }
 }
 
-function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, capabilities: Capabilities): string {
+function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings): string {
   if (outcome.type === "success" || outcome.type === "continuation") {
     const value = outcome.type === "success" ? `"result":${outcome.resultJson}` : `"continue_as":${outcome.specJson}`;
     const remove = removeOnSuccess ? ',"remove":true' : "";
@@ -366,14 +364,15 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings, ca
     outcome.type === "release"
       ? {
           do: "release",
-          cause: capabilities.release_causes ? outcome.cause : undefined,
+          cause: outcome.cause,
           delay_limit: encodeLimitDelay(outcome),
         }
       : {
           do: "finish",
           outcome: "failure",
           fail_reason: outcome.reason,
-          ...encodeError(outcome, capabilities),
+          error: outcome.error,
+          summary: outcome.summary,
           raised_by_handler: outcome.raisedByHandler || undefined,
           retryable: outcome.retryable,
           failed_steps: outcome.failedSteps?.length ? outcome.failedSteps : undefined,
@@ -391,11 +390,6 @@ function encodeReceipt(receipt: WireReceipt | undefined): string {
   if (!receipt) return "";
   const isSet = (value: unknown): boolean => (Array.isArray(value) ? value.length > 0 : value !== false);
   return `,"receipt":${JSON.stringify(receipt, (_, value: unknown) => (isSet(value) ? value : undefined))}`;
-}
-
-function encodeError({ error, summary }: FailureOutcome, capabilities: Capabilities): object {
-  if (capabilities.summaries || summary === undefined) return { error, summary };
-  return { error: appendSummary(error, summary) };
 }
 
 function encodeLimitDelay({ limit, delayMs }: Extract<Outcome, { type: "release" }>): object | undefined {

@@ -8,7 +8,7 @@
 
 import type { MessagePort } from "node:worker_threads";
 import type { ConnectionConfig } from "../transport/config.js";
-import type { Capabilities, Grant, WireError, WireReceipt, WireStepPage } from "../wire.js";
+import type { Grant, WireError, WireReceipt, WireStepPage } from "../wire.js";
 
 export interface KeeperSettings {
   workerId: string;
@@ -16,7 +16,6 @@ export interface KeeperSettings {
   kinds: string[];
   concurrency: number;
   leaseMs: number | undefined;
-  heartbeatMs: number;
   removeOnSuccess: boolean;
   timeoutMs: number;
   contactTimeoutMs: number;
@@ -93,7 +92,6 @@ export interface AttemptData {
   slot: number;
   grant: Grant;
   attempt: number;
-  capabilities: Capabilities;
 }
 
 export interface RecordResult {
@@ -107,8 +105,6 @@ export interface RunMessage extends AttemptData {
   type: "run";
   /** The job can start only if the `Handoff` accepts this ticket. */
   ticket: number;
-  /** False if the cluster would treat the release of this job as an interruption, even before its handler starts. */
-  isReturnable: boolean;
 }
 
 export type KeeperMessage =

@@ -193,13 +193,12 @@ export class Session implements AttemptSession {
     if (starts.length > 0) scheduleBatch([() => this.#flush(), ...starts]);
   }
 
-  #start({ slot, ticket, grant, isReturnable }: RunMessage, attempt: Attempt): void {
+  #start({ slot, ticket, grant }: RunMessage, attempt: Attempt): void {
     // The previous handler might have blocked the event loop until this job was canceled or lost.
     this.receivePending();
     if (this.#handoff.accept(ticket)) {
       // An attempt that is aborted before its start returns its job to the cluster.
-      const isUnwanted = this.#phase === "aborting" || (this.#phase === "draining" && isReturnable);
-      if (isUnwanted || !this.slots.occupy(slot)) attempt.abort("shutdown");
+      if (this.isStopping || !this.slots.occupy(slot)) attempt.abort("shutdown");
       const finished = this.#execute(slot, attempt);
       this.#running.set(slot, { attempt, gracePeriodMs: grant.job.grace_ms ?? 0, finished });
     }

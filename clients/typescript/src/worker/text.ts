@@ -46,12 +46,6 @@ export function summarizeError(thrown: unknown): string {
   }
 }
 
-/** A cluster without the capability `summaries` shows the last line of an error instead. */
-export function appendSummary(error: string, summary: string): string {
-  if (!error.includes("\n")) return error;
-  return `${truncate(error, MAX_TEXT_BYTES - Buffer.byteLength(summary) - 1)}\n${summary}`;
-}
-
 /** Subclasses often keep the `name` of `Error`. */
 export function typeOf(error: Error): string {
   return String(error.name === "Error" ? error.constructor.name || error.name : error.name);

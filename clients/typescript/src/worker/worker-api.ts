@@ -4,7 +4,7 @@ import { hostname } from "node:os";
 import { onAbort, pause, withLinkedController } from "../signals.js";
 import { monotonicNow } from "../timers.js";
 import { Call, resultsOf, type Transport } from "../transport/call.js";
-import type { Capabilities, ClaimResponse, Grant, LeaseResult, StopList } from "../wire.js";
+import type { ClaimResponse, Grant, LeaseResult, StopList } from "../wire.js";
 import type { KeeperSettings } from "./protocol.js";
 import type { StuckReport } from "./stuck.js";
 
@@ -41,7 +41,6 @@ type OutageListener = (error: unknown) => void;
 export class WorkerApi {
   readonly #host = hostname();
   readonly #workerPath: string;
-  #capabilities: Capabilities | undefined;
   #hasClaimed = false;
   #stuckHandlers: StuckReport | undefined;
   /** Aborts when the registration has to change. */
@@ -56,23 +55,15 @@ export class WorkerApi {
     this.#workerPath = `/v1/workers/${encodeURIComponent(settings.workerId)}`;
   }
 
-  /** What the latest response listed. */
-  get capabilities(): Capabilities {
-    return this.#capabilities ?? {};
-  }
-
   /**
-   * Claims up to `max` jobs. The first claim only reads the capabilities, because a job that it received would have to run
-   * without them. The second claim returns immediately, and later claims are offers. After `withdrawn` aborts, the claim
-   * returns as soon as possible, but can still return jobs.
+   * Claims up to `max` jobs. The first claim returns immediately, and later claims are offers. After `withdrawn` aborts,
+   * the claim returns as soon as possible, but can still return jobs.
    */
   async claim(max: number, withdrawn: AbortSignal, onOutage: OutageListener): Promise<Claimed> {
-    const isProbe = this.#capabilities === undefined;
     const waitMs = this.#hasClaimed ? POLL_MS : 0;
-    const mode =
-      waitMs > 0 ? { wait_ms: waitMs, start_rerunnable: this.capabilities.offers || undefined } : { start: true };
-    const body = JSON.stringify({ ...this.#claimFields(max), ...mode, ...(isProbe && { kinds: [] }) });
-    this.#hasClaimed = !isProbe;
+    const mode = waitMs > 0 ? { wait_ms: waitMs, start_rerunnable: true } : { start: true };
+    const body = JSON.stringify({ ...this.#claimFields(max), ...mode });
+    this.#hasClaimed = true;
     const call = new Call("POST", "/v1/claim", { body, waitMs, retryCodes: RETRY_CODES });
     const sentAt = monotonicNow();
 
@@ -87,7 +78,7 @@ export class WorkerApi {
 
     try {
       const response = (await this.#sendPersistently(call, this.settings.timeoutMs, onOutage)) as ClaimResponse;
-      return { grants: this.#readGrants(response, waitMs === 0), grantedAt: sentAt + (response.waited_ms ?? 0) };
+      return { grants: response.jobs ?? [], grantedAt: sentAt + (response.waited_ms ?? 0) };
     } catch (error) {
       if (call.isAbandoned) return { grants: [], grantedAt: sentAt };
       throw error;
@@ -107,7 +98,7 @@ export class WorkerApi {
     const response = await (deadline === Infinity
       ? this.#sendPersistently(call, roundMs, onOutage)
       : this.transport.send(call, deadline, this.exiting));
-    return { results: resultsOf(response, items.length), grants: this.#readGrants(response as ClaimResponse, true) };
+    return { results: resultsOf(response, items.length), grants: (response as ClaimResponse).jobs ?? [] };
   }
 
   /** Waits until the stop requests differ from the list with the version `since`. */
@@ -128,9 +119,8 @@ export class WorkerApi {
     const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: concurrency };
     while (!this.exiting.aborted) {
       this.#registrationOutdated = new AbortController();
-      const declarations = this.capabilities.declarations ? { queues, kinds } : {};
       const metadata = this.#stuckHandlers && { stuck_handlers: this.#stuckHandlers };
-      const body = JSON.stringify({ ...entry, ...declarations, metadata, ttl_ms: REGISTRATION_TTL_MS });
+      const body = JSON.stringify({ ...entry, queues, kinds, metadata, ttl_ms: REGISTRATION_TTL_MS });
 
       // Aborting the request could let the registration arrive after its removal.
       const response = await this.#sendOptional(new Call("PUT", this.#workerPath, { body }));
@@ -143,9 +133,8 @@ export class WorkerApi {
     await this.#sendOptional(new Call("DELETE", this.#workerPath));
   }
 
-  /** On a cluster that cannot withdraw offers, the claim returns when its wait ends. */
   async #withdrawUntil(returned: AbortSignal): Promise<void> {
-    while (this.capabilities.offers && !returned.aborted) {
+    while (!returned.aborted) {
       const interval = pause(WITHDRAWAL_INTERVAL_MS, returned);
       await this.#sendOptional(new Call("DELETE", `${this.#workerPath}/offers`), this.exiting);
       await interval;
@@ -164,20 +153,10 @@ export class WorkerApi {
     }
   }
 
-  /** Older clusters do not mark the jobs that a claim with `start` has started. */
-  #readGrants({ jobs = [], capabilities = {} }: ClaimResponse, allStarted: boolean): Grant[] {
-    if (capabilities.declarations !== this.capabilities.declarations) this.#registrationOutdated.abort();
-    this.#capabilities = capabilities;
-    if (allStarted) for (const grant of jobs) grant.started = true;
-    return jobs;
-  }
-
   #claimFields(max: number): object {
     const { workerId, queues, kinds, leaseMs } = this.settings;
     const worker = { id: workerId, host: this.#host, pid: process.pid };
-    const { steps, step_outcomes } = this.capabilities;
-    const features = { steps: steps || undefined, step_outcomes: step_outcomes || undefined };
-    return { worker, queues, kinds, max, lease_ms: leaseMs, ...features };
+    return { worker, queues, kinds, max, lease_ms: leaseMs, steps: true, step_outcomes: true };
   }
 
   #sendOptional(call: Call, signal?: AbortSignal): Promise<unknown> {

@@ -20,7 +20,6 @@ const OPTION_NAMES: readonly (keyof WorkerOptions)[] = [
   "graceMs",
   "abortTimeoutMs",
   "leaseMs",
-  "heartbeatMs",
   "removeOnSuccess",
   "pendingWorkTimeoutMs",
   "historyCacheBytes",
@@ -50,12 +49,6 @@ export interface WorkerOptions {
   abortTimeoutMs?: number | undefined;
   /** Overrides the lease duration of every job. */
   leaseMs?: number | undefined;
-  /**
-   * Renews leases at least this often. Defaults to a third of each lease.
-   *
-   * @deprecated The cluster reports a cancellation immediately, so frequent renewals only add load.
-   */
-  heartbeatMs?: number | undefined;
   /** Deletes each job when it succeeds, together with its result and log. */
   removeOnSuccess?: boolean | undefined;
   /** How long work outside steps can delay the suspension of a workflow. Defaults to 30,000. */
@@ -178,7 +171,6 @@ export class Worker {
         kinds: [...this.#registrations.keys()],
         concurrency: options.concurrency ?? 1,
         leaseMs: options.leaseMs,
-        heartbeatMs: options.heartbeatMs ?? Infinity,
         removeOnSuccess: options.removeOnSuccess ?? false,
         timeoutMs: this.#owner.client.api.timeoutMs,
         contactTimeoutMs: options.contactTimeoutMs ?? DEFAULT_CONTACT_TIMEOUT_MS,
@@ -213,13 +205,18 @@ function logFailure(error: unknown, { id, kind, attempt }: ActiveJob, facts: Fai
 }
 
 function checkOptions(options: WorkerOptions): void {
+  if ("heartbeatMs" in options) {
+    throw invalid(
+      "heartbeatMs",
+      "the option was removed; delete it, or set leaseMs, a third of which is the renewal interval",
+    );
+  }
   checkOptionNames(options, OPTION_NAMES);
-  const { concurrency = 1, graceMs = 0, abortTimeoutMs = 0, heartbeatMs = Infinity, queues } = options;
+  const { concurrency = 1, graceMs = 0, abortTimeoutMs = 0, queues } = options;
   checkRange("concurrency", concurrency, 1, MAX_CONCURRENCY);
   if (!Number.isInteger(concurrency)) throw invalid("concurrency", `expected an integer, but got ${concurrency}`);
   checkRange("graceMs", graceMs, 0, Infinity);
   checkRange("abortTimeoutMs", abortTimeoutMs, 0, Infinity);
-  checkRange("heartbeatMs", heartbeatMs, 10, Infinity);
   for (const name of ["pendingWorkTimeoutMs", "historyCacheBytes", "contactTimeoutMs", "exitWhenStuckMs"] as const) {
     checkRange(name, options[name] ?? 0, 0, Infinity);
   }

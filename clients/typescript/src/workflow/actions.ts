@@ -36,7 +36,7 @@ export class StepActions {
     private readonly recorder: StepRecorder,
     private readonly listener: ActionListener,
   ) {
-    for (const { name, failures = 0, wait_ms } of host.grant.replay?.backoffs ?? []) {
+    for (const { name, failures = 0, wait_ms } of host.grant.replay.backoffs ?? []) {
       this.#backoffs.set(name, { failures, dueAt: host.grantedAt + (wait_ms ?? 0) });
     }
   }
@@ -142,7 +142,7 @@ export class StepActions {
   /** Whether the cluster has to know of the step if this attempt is lost or canceled during that step. */
   #needsAnnouncement({ options }: StepAction): boolean {
     const { grant, compensatesOnCancel } = this.host;
-    if (options.retries !== undefined || (options.compensation && grant.replay)) return true;
+    if (options.retries !== undefined || options.compensation) return true;
     return !this.recorder.hasStoredState && (grant.job.last_attempt === true || compensatesOnCancel);
   }
 
@@ -177,7 +177,7 @@ export class StepActions {
     if (error instanceof PermanentError || error instanceof StepFailedError) return true;
     // The progress of another branch resets the job's count, but not the step's.
     const failures = Math.max(this.host.failures(), this.#backoffs.get(name)?.failures ?? 0);
-    return failures >= (options.retries ?? this.host.grant.job.retries ?? 0);
+    return failures >= (options.retries ?? this.host.grant.job.retries);
   }
 
   #encodeEnd(action: StepAction, end: ActionEnd): EncodedStep {
@@ -193,9 +193,8 @@ export class StepActions {
   }
 
   #encodeError({ name, elapsedMs }: StepAction, thrown: unknown): EncodedStep {
-    const { grant } = this.host;
-    const step = encodeFailure({ name, type: "run", childCount: 0 }, failureOf(thrown, grant), elapsedMs);
-    if (grant.job.step_outcomes) this.host.log(`step "${name}" failed: ${describeError(thrown)}`);
+    const step = encodeFailure({ name, type: "run", childCount: 0 }, failureOf(thrown), elapsedMs);
+    this.host.log(`step "${name}" failed: ${describeError(thrown)}`);
     return { ...step, thrown };
   }
 }

@@ -22,7 +22,7 @@ export class CompensationOrder {
   readonly #backoffEnds = new Map<string, number>();
 
   constructor(private readonly host: WorkflowHost) {
-    for (const { name, wait_ms } of host.grant.replay?.backoffs ?? []) {
+    for (const { name, wait_ms } of host.grant.replay.backoffs ?? []) {
       this.#backoffEnds.set(name, host.grantedAt + (wait_ms ?? 0));
     }
   }

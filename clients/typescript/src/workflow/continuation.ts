@@ -10,9 +10,8 @@ import type { ReceiptTracker } from "./receipts.js";
 import type { PendingStep } from "./scheduler.js";
 
 /** Returns why the handler cannot continue as a new job. `outer` is the step whose code is the caller. */
-export function findObstacle(outer: StepAction | undefined, receipts: ReceiptTracker | undefined): string | undefined {
+export function findObstacle(outer: StepAction | undefined, receipts: ReceiptTracker): string | undefined {
   if (outer) return `move the call out of the step "${outer.name}"`;
-  if (!receipts) return "this needs raftq 0.14.0 (feature level 14); upgrade all nodes, and test with startNode";
   if (receipts.skippedSignals.size === 0) return undefined;
 
   // The handler's state lacks these signals, and the new job would never receive them.
@@ -21,9 +20,9 @@ export function findObstacle(outer: StepAction | undefined, receipts: ReceiptTra
 }
 
 /** Omits the definition's defaults, which must not replace what the job's submitter has chosen. */
-export function withoutDefaults(request: JobRequest, { job, op, replay }: Grant): JobRequest {
+export function withoutDefaults(request: JobRequest, { job, op }: Grant): JobRequest {
   const definition: unknown = request?.definition;
-  if (!replay?.inherits || !(definition instanceof JobDefinition)) return request;
+  if (!(definition instanceof JobDefinition)) return request;
 
   const { kind, defaults, schema } = request.definition;
   const { groups, delayMs, runAt, expireMs } = defaults;
@@ -37,11 +36,11 @@ export function warnOfOpenChildren(
   host: WorkflowHost,
   history: StepHistory,
   pending: Iterable<PendingStep>,
-  compensations: ReadonlySet<string> | undefined,
+  compensations: ReadonlySet<string>,
 ): void {
   const names = [...pending].filter((step) => step.childCount > 0).map((step) => step.name);
   const unsent = names.filter((name) => !history.steps.has(name));
-  const stopped = [...names.filter((name) => history.steps.get(name)?.isOpen && !compensations?.has(name)), ...unsent];
+  const stopped = [...names.filter((name) => history.steps.get(name)?.isOpen && !compensations.has(name)), ...unsent];
 
   if (stopped.length > 0) {
     host.warn(`job ${host.grant.job.id} continues, which cancels the unfinished children of ${listSteps(stopped)}`);

@@ -28,7 +28,7 @@ export class EmittedValues {
     private readonly replay: WireReplay,
     private readonly send: (json: string) => void,
   ) {
-    this.#lastPlace = (replay.places ? replay.last_place : replay.received) ?? -1;
+    this.#lastPlace = replay.last_place ?? -1;
     this.#settledCount = replay.emitted ?? 0;
     this.#isSettled = this.#settledCount > 0;
     this.#settledPlace = this.#isSettled ? (replay.received ?? 0) : -1;
@@ -98,6 +98,6 @@ export class EmittedValues {
   }
 
   #sendAt(json: string, place: object): void {
-    this.send(this.replay.places ? `{"value":${json},"place":${JSON.stringify(place)}}` : `{"value":${json}}`);
+    this.send(`{"value":${json},"place":${JSON.stringify(place)}}`);
   }
 }

@@ -3,10 +3,10 @@
 import { isError, RaftqError } from "../errors.js";
 import { checkStorable, encodeJson } from "../json.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
-import type { Grant, StepType } from "../wire.js";
+import type { StepType } from "../wire.js";
 import type { StepOptions, WaitForOptions, WaitOptions } from "../worker/handler.js";
 import { checkDelay, failureFieldsOf, reasonOf } from "../worker/outcomes.js";
-import { describeError, summarizeError, truncate, typeOf } from "../worker/text.js";
+import { summarizeError, truncate, typeOf } from "../worker/text.js";
 import type { PendingStep } from "./scheduler.js";
 
 const MAX_NAME_BYTES = 200;
@@ -51,26 +51,19 @@ export function checkName(field: string, name: string): void {
   }
 }
 
-/** Returns whether the step has its own limit. */
-export function checkStepOptions(options: StepOptions): boolean {
+export function checkStepOptions(options: StepOptions): void {
   checkOptionNames(options, ["timeLimitMs", "retries", "compensation"]);
   const { timeLimitMs, retries } = options;
   if (timeLimitMs !== undefined) checkRange("timeLimitMs", timeLimitMs, 1, Infinity);
   if (retries !== undefined && !Number.isInteger(checkRange("retries", retries, 0, MAX_RETRIES))) {
     throw invalid("retries", `expected an integer, but got ${retries}`);
   }
-  return timeLimitMs !== undefined || retries !== undefined;
 }
 
-export function checkCompensation(type: StepType, options: WaitOptions, { replay }: Grant): void {
+export function checkCompensation(type: StepType, options: WaitOptions): void {
   if (type === "children" || type === "sleep") checkOptionNames(options, ["compensation"]);
   const { compensation = false } = options;
   if (typeof compensation !== "boolean") throw invalid("compensation", "expected true or false");
-  if (compensation && type !== "run" && !replay?.compensations) {
-    throw new Error(
-      "a wait as a compensation needs raftq 0.15.0 (feature level 15); upgrade all nodes, and test with startNode",
-    );
-  }
 }
 
 export function encodeSuccess(name: string, result: unknown, wallMs: number): EncodedStep {
@@ -85,8 +78,7 @@ export function encodeSuccess(name: string, result: unknown, wallMs: number): En
 }
 
 /** Other properties of an error are omitted, because the errors of HTTP libraries contain credentials. */
-export function failureOf(thrown: unknown, { job }: Grant): StepFailure {
-  if (!job.step_outcomes) return { error: describeError(thrown) };
+export function failureOf(thrown: unknown): StepFailure {
   const code = isError(thrown) ? (thrown as { code?: unknown }).code : undefined;
   const codeData = typeof code === "string" || Number.isFinite(code) ? { code } : undefined;
   const data = failureFieldsOf(thrown).data ?? codeData;

@@ -53,16 +53,16 @@ export class FinalRun {
     const { job, replay } = host.grant;
     this.compensations = new CompensationOrder(host);
     this.cause = job.final_run;
-    this.#interrupted = replay?.interrupted;
+    this.#interrupted = replay.interrupted;
 
     const steps = [...history.steps.values()];
     this.#causes = steps.filter((step) => step.isCancellation).map((step) => step.name);
-    if (!this.#awaitsCause && replay?.compensates_for) this.#causes = [replay.compensates_for];
+    if (!this.#awaitsCause && replay.compensates_for) this.#causes = [replay.compensates_for];
 
     // A sleep or a signal that no handler has received has had no effect.
     const outcomes = (this.cause || this.#awaitsCause ? steps : [])
       .filter((step) => !step.isOpen && !step.isCancellation)
-      .filter(({ type, order }) => type === "run" || type === "children" || order < (replay?.received ?? Infinity))
+      .filter(({ type, order }) => type === "run" || type === "children" || order < (replay.received ?? Infinity))
       .sort((a, b) => a.order - b.order)
       .map((step) => step.name);
     this.#unreached = new Set(outcomes);

@@ -80,7 +80,7 @@ export class StoredStep {
 
 export class StepHistory {
   readonly steps = new Map<string, StoredStep>();
-  /** Undefined until the cluster has stored a step, and with a cluster that has no versions. */
+  /** Undefined until the cluster has stored a step. */
   version: string | undefined;
   bytes = 0;
   /** Such a history could differ from the cluster's, so it is not cached. */
@@ -120,7 +120,7 @@ export class StepHistory {
       this.steps.clear();
       this.bytes = 0;
     }
-    this.version = pages.at(-1)?.version ?? undefined;
+    if (pages.length > 0) this.version = pages.at(-1)?.version ?? undefined;
 
     const childrenByStep = new Map<string, WireChild[]>();
     for (const child of pages.flatMap((page) => page.children)) {

@@ -13,7 +13,6 @@ export interface WorkflowHost {
   readonly grant: Grant;
   /** When the grant arrived, in `monotonicNow()` time. */
   readonly grantedAt: number;
-  readonly supportsSteps: boolean;
   readonly compensatesOnCancel: boolean;
   readonly pendingWorkTimeoutMs: number;
   /** Whether an earlier run was suspended although its handler had work outside steps. */
@@ -23,8 +22,7 @@ export interface WorkflowHost {
   /** The attempt's number in `slots`. */
   readonly slot: number;
   readonly readReplay: ReplayReader;
-  /** Undefined if the cluster does not support receipts. */
-  readonly emitted: EmittedValues | undefined;
+  readonly emitted: EmittedValues;
   /** The retries that the job has used. */
   failures(): number;
   abortReason(): JobAbortedError | undefined;

@@ -28,10 +28,7 @@ export class SlotLoan {
   }
 
   lendWhenDue(): void {
-    const { grant, slots, slot } = this.host;
-    // Without step outcomes, a run that fails to reclaim a slot could not requeue its job.
-    if (!grant.job.step_outcomes) return;
-
+    const { slots, slot } = this.host;
     const dueAt = this.scheduler.activeAt + LENDING_DELAY_MS;
     if (monotonicNow() >= dueAt) slots.lend(slot);
     else this.scheduler.wakeUpAt(dueAt);

@@ -6,7 +6,6 @@ import type { StepAction } from "./action.js";
 import { type EncodedStep, joinSteps } from "./encode.js";
 import { readPages, type StepHistory, type StoredStep } from "./history.js";
 import type { WorkflowHost } from "./host.js";
-import { commitWithoutVersions } from "./legacy.js";
 
 /** The cluster's limit on the running steps of one call. */
 export const MAX_ANNOUNCED = 100;
@@ -29,7 +28,7 @@ export class StepRecorder {
   }
 
   /** `actions` replaces the list of running steps. */
-  record(steps: EncodedStep[], actions: StepAction[], receipt: WireReceipt | undefined): void {
+  record(steps: EncodedStep[], actions: StepAction[], receipt: WireReceipt): void {
     this.inFlight = steps;
     this.receipt = receipt;
     for (const { name, hasOutcome } of steps) if (hasOutcome) this.reached.add(name);
@@ -42,9 +41,8 @@ export class StepRecorder {
     this.host.record(this.toCall(steps, receipt, running));
   }
 
-  toCall(steps: EncodedStep[], receipt: WireReceipt | undefined, running?: object[]): StepCall {
+  toCall(steps: EncodedStep[], receipt: WireReceipt, running?: object[]): StepCall {
     const stepsJson = joinSteps(steps);
-    if (!this.host.grant.job.step_outcomes) return { stepsJson, receipt };
     const fields = {
       since: this.history.version,
       reached: this.reached.size,
@@ -55,17 +53,16 @@ export class StepRecorder {
   }
 
   /** Returns the pages that the call in flight has changed. `first` is the page in the call's result. */
-  readChanges(first: WireStepPage | undefined): Promise<WireStepPage[] | undefined> {
+  readChanges(first: WireStepPage | undefined): Promise<WireStepPage[]> {
     this.hasStoredState = true;
-    if (!first) return Promise.resolve(undefined);
+    if (!first) return Promise.resolve([]);
     const since = this.history.version;
     return readPages(first, (after) => this.host.readReplay({ since, after }));
   }
 
   /** Returns the steps that have changed with the call in flight. */
-  applyChanges(pages: WireStepPage[] | undefined): StoredStep[] {
+  applyChanges(pages: WireStepPage[]): StoredStep[] {
     const steps = this.inFlight ?? [];
-    if (!pages) return commitWithoutVersions(steps);
     return this.history.apply(pages, new Map(steps.map((step) => [step.name, step])));
   }
 }

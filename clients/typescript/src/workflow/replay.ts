@@ -15,12 +15,12 @@ export class ReplayProgress {
 
   constructor(
     private readonly history: StepHistory,
-    replay: WireReplay | undefined,
+    replay: WireReplay,
   ) {
     this.#remaining = new Set(history.steps.keys());
-    for (const { name, wait_ms } of replay?.backoffs ?? []) if (wait_ms) this.#remaining.add(name);
+    for (const { name, wait_ms } of replay.backoffs ?? []) if (wait_ms) this.#remaining.add(name);
     this.#outcomes = [...history.steps.values()].filter((step) => !step.isOpen).sort((a, b) => b.order - a.order);
-    this.#firstNewOrder = replay?.received ?? Infinity;
+    this.#firstNewOrder = replay.received ?? Infinity;
   }
 
   /** Whether an earlier run has already executed the handler's current code. */

@@ -35,7 +35,6 @@ import { type Begin, FinalRun, type HeldStep } from "./final-run.js";
 import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
 import type { Interruption, WorkflowHost } from "./host.js";
-import { checkSupport, needsStepOutcomes } from "./legacy.js";
 import { SlotLoan } from "./lending.js";
 import type { StepPromise } from "./promises.js";
 import { parseEntrants, runRace } from "./race.js";
@@ -65,9 +64,7 @@ export class WorkflowRun {
   readonly #follower: WaitFollower;
   readonly #actions: StepActions;
   readonly #loan: SlotLoan;
-  /** Undefined if the cluster does not support receipts. */
-  readonly #receipts: ReceiptTracker | undefined;
-  readonly #hasStepOutcomes: boolean;
+  readonly #receipts: ReceiptTracker;
   readonly #names = new Set<string>();
   /** The steps that no call has sent yet. The failures of a final run count as waits, because they begin like waits. */
   #outcomes: EncodedStep[] = [];
@@ -90,13 +87,12 @@ export class WorkflowRun {
     private readonly host: WorkflowHost,
     private readonly history: StepHistory,
   ) {
-    this.#hasStepOutcomes = host.grant.job.step_outcomes === true;
     this.finalRun = new FinalRun(host, history);
-    host.emitted?.onLoaded(history);
+    host.emitted.onLoaded(history);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
     this.replay = new ReplayProgress(history, host.grant.replay);
-    this.#receipts = host.grant.replay && new ReceiptTracker(history, host.grant.replay);
+    this.#receipts = new ReceiptTracker(history, host.grant.replay);
     this.suspension = new SuspensionRule(host);
     this.#actions = new StepActions(host, this.#recorder, {
       onOutcome: (step) => this.#outcomes.push(step),
@@ -124,13 +120,13 @@ export class WorkflowRun {
 
   /** Whether the cluster grants a final run if this attempt is the last, and its handler did not raise the error. */
   get earnsFinalRun(): boolean {
-    return this.#hasStepOutcomes && this.#recorder.hasStoredState && !this.finalRun.cause;
+    return this.#recorder.hasStoredState && !this.finalRun.cause;
   }
 
   step(name: string, code: () => unknown, options: StepOptions): Promise<unknown> {
     const begin: Begin = (_, actual) => {
       if (typeof code !== "function") throw invalid("action", "expected a function");
-      if (checkStepOptions(options) && !this.#hasStepOutcomes) throw needsStepOutcomes("a step's own limit");
+      checkStepOptions(options);
       this.#actions.add(new StepAction(this, name, code, actual));
     };
     return this.#call(name, "run", 0, begin, options);
@@ -161,7 +157,6 @@ export class WorkflowRun {
   race(steps: unknown): Promise<unknown> {
     return outsideHandler(() => {
       try {
-        if (!this.#hasStepOutcomes) throw needsStepOutcomes("a race");
         const entrants = parseEntrants(steps);
         // The loser of an earlier run stays a loser, even if a retry has reopened the winner.
         for (const { step } of entrants)
@@ -181,11 +176,11 @@ export class WorkflowRun {
       if (this.#hasEnded) {
         this.suspension.onLateProgress();
       } else if (obstacle) {
-        this.#receipts?.returnReplacedSignals();
+        this.#receipts.returnReplacedSignals();
         this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${obstacle}`) });
       } else {
         const { host } = this;
-        warnOfOpenChildren(host, this.history, this.#scheduler.pending.values(), this.#receipts?.compensations);
+        warnOfOpenChildren(host, this.history, this.#scheduler.pending.values(), this.#receipts.compensations);
         const continuation = host.encodeJobs([withoutDefaults(request, host.grant)]).then((specs) => specs.join());
         // The attempt awaits the spec only after the handler has unwound.
         continuation.catch(() => undefined);
@@ -198,11 +193,11 @@ export class WorkflowRun {
   }
 
   /** Returns the receipt for the `finish` call. `compensating` means that the handler has passed on a step's error. */
-  finalReceipt(outcome: "success" | "failure", compensating: boolean): WireReceipt | undefined {
+  finalReceipt(outcome: "success" | "failure", compensating: boolean): WireReceipt {
     const receipt = this.#receipt([], this.#actions.announced);
-    if (!receipt || outcome === "success") return receipt;
+    if (outcome === "success") return receipt;
 
-    Object.assign(receipt, { compensating, withdrawn: this.#receipts?.returnedWaits });
+    Object.assign(receipt, { compensating, withdrawn: this.#receipts.returnedWaits });
     const { retrying, delayedNames: backoff } = this.#actions;
     if (!this.#interruptedSteps) return { ...receipt, backoff };
     const resume = this.#interruptedSteps.some((name) => !retrying.has(name)) || this.suspension.mightHaveWork;
@@ -220,7 +215,7 @@ export class WorkflowRun {
   onAborted(reason: JobAbortedError): void {
     this.#actions.abortStarted(reason);
     // After a shutdown or a lost lease, a step that is still running must keep its job from being released.
-    if (this.#hasStepOutcomes && (reason.cause === "timeout" || reason.cause === "canceled")) {
+    if (reason.cause === "timeout" || reason.cause === "canceled") {
       const graceMs = this.host.grant.job.grace_ms ?? DEFAULT_GRACE_MS;
       this.#graceEndsAt = Math.min(this.#graceEndsAt, monotonicNow() + graceMs);
     }
@@ -263,10 +258,6 @@ export class WorkflowRun {
     return this.#abandonments.length > 0 || this.#recorder.inFlight?.[0]?.isAbandonment === true;
   }
 
-  get #isStopping(): boolean {
-    return this.#hasStepOutcomes && this.host.isStopping();
-  }
-
   /** A stored outcome could still make a step lose its race, and a step must not precede an earlier abandonment. */
   get #canBeginSteps(): boolean {
     return !this.#scheduler.hasDeliveries && !this.#isAbandoning;
@@ -295,12 +286,12 @@ export class WorkflowRun {
 
   #accept(step: PendingStep, outer: StepAction | undefined, begin: Begin, options: StepOptions): void {
     const stored = this.#register(step, outer);
-    checkCompensation(step.type, options, this.host.grant);
-    if (options.compensation) this.#receipts?.compensations.add(step.name);
+    checkCompensation(step.type, options);
+    if (options.compensation) this.#receipts.compensations.add(step.name);
     this.finalRun.onCalled(step, options);
-    this.host.emitted?.onCalled(step.name);
+    this.host.emitted.onCalled(step.name);
     this.#scheduler.add(step);
-    this.#receipts?.onCalled(step);
+    this.#receipts.onCalled(step);
 
     // Such a step is never stored, and only a fixed position keeps the winner of a race.
     if (step.type === "children" && step.childCount === 0) {
@@ -318,7 +309,6 @@ export class WorkflowRun {
   }
 
   #register({ name, type, childCount }: PendingStep, outer: StepAction | undefined): StoredStep | undefined {
-    checkSupport(this.host);
     if (outer) {
       outer.calledStep = true;
       throw new Error(`it was called inside the step "${outer.name}"; move it out of that step`);
@@ -344,7 +334,7 @@ export class WorkflowRun {
   }
 
   #holdUntil(order: number): number | undefined {
-    this.host.emitted?.onPaused(() => this.suspension.mightHaveWork);
+    this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
     if (!this.#loan.reclaim()) return Infinity;
     if (!this.replay.hasUnreachedOutcomeBefore(order, this.#names)) return undefined;
     return this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
@@ -353,8 +343,8 @@ export class WorkflowRun {
   #onDelivered(delivery: Delivery): void {
     const { name } = delivery.step;
     this.replay.markDelivered(name, delivery.order);
-    this.host.emitted?.onDelivered(delivery.order);
-    this.#receipts?.onDelivered(delivery);
+    this.host.emitted.onDelivered(delivery.order);
+    this.#receipts.onDelivered(delivery);
     this.finalRun.onDelivered(delivery);
     this.finalRun.compensations.onDelivered(delivery, this.failedSteps);
     this.#isContended = false;
@@ -364,12 +354,12 @@ export class WorkflowRun {
   /** Gives up a step, unless the handler has received its outcome. */
   #abandon(step: PendingStep): void {
     const { name } = step;
-    const isUnreceived = this.#scheduler.pending.get(name) === step || this.#receipts?.hasUnwantedSignal(step);
+    const isUnreceived = this.#scheduler.pending.get(name) === step || this.#receipts.hasUnwantedSignal(step);
     if (this.#hasEnded || !isUnreceived) return;
 
     const action = this.#actions.remove(name);
     step.isAbandoned = true;
-    this.#receipts?.forget(name);
+    this.#receipts.forget(name);
     this.#outcomes = this.#outcomes.filter((other) => other.name !== name);
     this.#newWaits = this.#newWaits.filter((other) => other.name !== name);
     this.failedSteps.delete(name);
@@ -401,7 +391,7 @@ export class WorkflowRun {
   /** A shutdown is no reason to interrupt a run that can still suspend. */
   #interruptIfAborted(): void {
     const cause = this.host.abortReason();
-    if (cause && !(cause.cause === "shutdown" && this.#isStopping)) this.#interrupt({ cause });
+    if (cause && !(cause.cause === "shutdown" && this.host.isStopping())) this.#interrupt({ cause });
   }
 
   #failPermanently(name: string, error: unknown): void {
@@ -426,9 +416,8 @@ export class WorkflowRun {
       if (step.position === undefined) this.#newWaits.push(encodeChildren(step.name, specs));
     } catch (cause) {
       if (!hasCode(cause, "invalid", "too_large")) this.#interrupt({ cause });
-      else if (!this.#receipts) this.#failPermanently(step.name, cause);
       // An invalid payload can come from data, so the handler gets the chance to compensate.
-      else if (step.position === undefined) this.#newWaits.push(encodeFailure(step, failureOf(cause, this.host.grant)));
+      else if (step.position === undefined) this.#newWaits.push(encodeFailure(step, failureOf(cause)));
     }
     this.#childrenInPreparation -= 1;
     this.#scheduler.scheduleTurn();
@@ -443,7 +432,7 @@ export class WorkflowRun {
         if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
       }
       this.#applyChanges(changed);
-      for (const name of this.#recorder.receipt?.read ?? []) this.#receipts?.forget(name);
+      for (const name of this.#recorder.receipt?.read ?? []) this.#receipts.forget(name);
     } catch (cause) {
       this.#interrupt({ cause: this.host.abortReason() ?? cause });
     }
@@ -463,7 +452,7 @@ export class WorkflowRun {
   #applyChanges(changed: StoredStep[]): void {
     if (changed.some(({ type }) => type !== "run")) this.host.restartTimeLimit();
     for (const stored of changed) {
-      this.#receipts?.onChanged(stored);
+      this.#receipts.onChanged(stored);
       const step = this.#scheduler.pending.get(stored.name);
       if (step && !stored.isOpen) this.#queueOutcome(step, stored);
     }
@@ -471,14 +460,14 @@ export class WorkflowRun {
 
   #advance(): void {
     this.#enforceGracePeriod();
-    this.host.emitted?.onPaused(() => this.suspension.mightHaveWork);
+    this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
     const isCatchingUp = !this.#hasEnded && this.finalRun.heldCount > 0 && this.#advanceHeldSteps();
     if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
     const hadUnstarted = this.#actions.hasUnstarted;
-    if (hadUnstarted && this.#canBeginSteps) this.host.emitted?.flush();
+    if (hadUnstarted && this.#canBeginSteps) this.host.emitted.flush();
     const lacksSlot = (hadUnstarted || this.#scheduler.hasDeliveries) && !this.#loan.reclaim();
     if (hadUnstarted || lacksSlot) this.#interruptIfAborted();
-    const unannounced = !lacksSlot && this.#canBeginSteps && !this.#isStopping ? this.#actions.start() : [];
+    const unannounced = !lacksSlot && this.#canBeginSteps && !this.host.isStopping() ? this.#actions.start() : [];
     if (this.#recorder.inFlight) return;
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
     if (this.#abandonments.length > 0 && (this.#scheduler.pending.size > 0 || this.#onDrained)) {
@@ -488,7 +477,7 @@ export class WorkflowRun {
     const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
     if (!this.#hasEnded) this.#advanceWaits(isBusy || isCatchingUp);
     else if (!isBusy) this.#onDrained?.();
-    if (!this.#hasStepOutcomes || this.#recorder.inFlight) return;
+    if (this.#recorder.inFlight) return;
 
     // A step that ends before the next turn needs no timer for its announcement.
     if (hadUnstarted && !this.#actions.hasUnstarted) this.#scheduler.scheduleTurn();
@@ -500,7 +489,7 @@ export class WorkflowRun {
     const { finalRun } = this;
     if (finalRun.isBehind) {
       const isBusy = this.#actions.hasRunning || this.#actions.hasUnstarted || this.#outcomes.length > 0;
-      if (isBusy || this.#scheduler.hasDeliveries || this.#recorder.inFlight) return !this.#isStopping;
+      if (isBusy || this.#scheduler.hasDeliveries || this.#recorder.inFlight) return !this.host.isStopping();
       const checkAt = this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
       if (checkAt !== undefined) this.#scheduler.wakeUpAt(checkAt);
       if (checkAt !== undefined) return true;
@@ -512,12 +501,12 @@ export class WorkflowRun {
     if (!this.#hasEnded) finalRun.takeDelayedSteps().forEach((held) => this.#beginHeldStep(held, {}));
     if (!this.#hasEnded) this.#newWaits.push(...finalRun.failHeldSteps());
     this.#scheduler.wakeUpAt(finalRun.compensations.waitsUntil);
-    return finalRun.compensations.waitsUntil < Infinity && !this.#isStopping;
+    return finalRun.compensations.waitsUntil < Infinity && !this.host.isStopping();
   }
 
   /** An added step leads to the compensation, so `marks` gives it the same retries and the same protection. */
   #beginHeldStep({ step, options, begin }: HeldStep, marks: StepOptions): void {
-    if (marks.compensation) this.#receipts?.compensations.add(step.name);
+    if (marks.compensation) this.#receipts.compensations.add(step.name);
     try {
       if (!this.history.steps.has(step.name)) begin(step, { ...options, ...marks });
     } catch (error) {
@@ -545,17 +534,16 @@ export class WorkflowRun {
   }
 
   /** An idle run's suspension ignores a possible slower branch, because each such replay would otherwise repeat values. */
-  #receipt(steps: EncodedStep[], running: StepAction[], isIdle = false): WireReceipt | undefined {
-    if (!this.#receipts) return undefined;
+  #receipt(steps: EncodedStep[], running: StepAction[], isIdle = false): WireReceipt {
     // Work outside steps can still log a line for an outcome, and a replay must not silence that line.
-    this.host.emitted?.flush();
+    this.host.emitted.flush();
     const mightEmitMore = this.suspension.mightHaveWork || (!isIdle && this.host.work.mightHaveSlowerBranch());
-    if (!mightEmitMore) this.#receipts.markReacted(this.host.emitted?.count ?? 0);
+    if (!mightEmitMore) this.#receipts.markReacted(this.host.emitted.count);
 
     const compensating = running.some(({ options }) => options.compensation);
     const withdrawn = this.#receipts.withdrawWaitsFor(steps);
     const waits = steps.filter((step) => !step.hasOutcome).map((step) => step.name);
-    const compensations = waits.filter((name) => this.#receipts?.compensations.has(name));
+    const compensations = waits.filter((name) => this.#receipts.compensations.has(name));
     return Object.assign(this.#receipts.toReceipt(), { withdrawn, compensating, compensations });
   }
 
@@ -564,11 +552,12 @@ export class WorkflowRun {
     // After a recall, a new wait is the boundary at which the cancellation arrives.
     const isHolding = this.#scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
     const hasStepForNextRun = this.#actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
-    if ((this.#isStopping || this.#loan.isOverdue) && !isBusy && hasStepForNextRun) return this.#suspend([], true);
+    if ((this.host.isStopping() || this.#loan.isOverdue) && !isBusy && hasStepForNextRun)
+      return this.#suspend([], true);
     const waits = isHolding ? [] : takeCall(this.#newWaits);
     const isAwaited = this.#scheduler.hasAwaitedStep;
     const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
-    if (isBlocked && this.#hasStepOutcomes) this.#interruptIfAborted();
+    if (isBlocked) this.#interruptIfAborted();
     if (this.#hasEnded) return;
     const action = isBlocked ? this.#decideWhileBlocked(waits) : undefined;
     if (action?.type === "suspend") {
@@ -578,7 +567,7 @@ export class WorkflowRun {
     if (waits.length > 0) return this.#record(waits, []);
     if (action) this.#scheduler.wakeUpAt(action.until);
     if (action?.type === "work") this.#loan.lendWhenDue();
-    if (this.#hasStepOutcomes && (isAwaited || isBusy) && this.history.hasOpen(this.#scheduler.pending.keys())) {
+    if ((isAwaited || isBusy) && this.history.hasOpen(this.#scheduler.pending.keys())) {
       if (action?.type === "linger") this.#follower.follow(this.host.contendedQueues(), 0);
       else this.#follower.follow(undefined, isBusy ? 0 : this.host.slots.pollPauseMs);
     }
@@ -594,10 +583,10 @@ export class WorkflowRun {
   }
 
   #suspend(waits: EncodedStep[], resume: boolean): void {
-    if (!resume) this.#receipts?.markReacted(0);
+    if (!resume) this.#receipts.markReacted(0);
     const backoff = this.#actions.delayedNames;
     const progress = this.#receipt(waits, [], !resume);
-    const receipt = this.#receipts && { ...progress, held: this.#receipts.heldWaits, backoff };
+    const receipt = { ...progress, held: this.#receipts.heldWaits, backoff };
     this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, receipt), resume } });
   }
 }

@@ -17,8 +17,6 @@ import type { PendingStep, StepScheduler } from "./scheduler.js";
 const LINGER_MS = 1_000;
 /** Nothing reports the end of pending work, unless the handler then calls a step. */
 const WORK_POLL_MS = 50;
-/** How long a handler can work if its start was not watched, and the cluster cannot resume it. */
-const UNWATCHED_WORK_MS = 5_000;
 /** The time that a suspension gets to commit before the job's time limit. */
 const TIME_LIMIT_MARGIN_MS = 2_000;
 const UNKNOWN_WORK_LINE =
@@ -51,9 +49,8 @@ export class SuspensionRule {
   decide({ activeAt, isWorthLingering, hasUnreachedOutcome }: BlockedRun): BlockedAction {
     const { grant, work } = this.host;
     const now = monotonicNow();
-    const canResume = grant.job.step_outcomes === true;
     // A worker that exits would not see the handler continue.
-    if (canResume && this.host.isStopping()) return { type: "suspend", resume: true };
+    if (this.host.isStopping()) return { type: "suspend", resume: true };
 
     const timeoutMs = this.#workTimeoutMs();
     if (timeoutMs !== undefined) {
@@ -69,7 +66,7 @@ export class SuspensionRule {
 
     const lingerMs = Math.min(LINGER_MS, (grant.op.timeout_ms ?? Infinity) / 2);
     const until = this.#beforeTimeLimit(activeAt + lingerMs);
-    if (canResume && isWorthLingering && now < until) return { type: "linger", until };
+    if (isWorthLingering && now < until) return { type: "linger", until };
 
     // The job has steps from now on, so its next run is watched from the start.
     if (!work.isWatchedFromStart) return { type: "suspend", resume: true };
@@ -116,10 +113,8 @@ export class SuspensionRule {
 
   /** Returns how long to wait for work outside steps, unless there is no sign of such work. */
   #workTimeoutMs(): number | undefined {
-    const { grant, work, isPatient, pendingWorkTimeoutMs } = this.host;
-    if (isPatient || work.mightBePending()) return pendingWorkTimeoutMs;
-    if (work.isWatchedFromStart || grant.job.step_outcomes) return undefined;
-    return Math.min(pendingWorkTimeoutMs, UNWATCHED_WORK_MS);
+    const { work, isPatient, pendingWorkTimeoutMs } = this.host;
+    return isPatient || work.mightBePending() ? pendingWorkTimeoutMs : undefined;
   }
 
   /** Waiting must not be what makes the job exceed its time limit. */

@@ -1,4 +1,5 @@
 const assert = require("node:assert/strict");
+const runInline = require("./inline.cjs");
 const runScenario = require("./scenario.cjs");
 const runSuspension = require("./suspension.cjs");
 
@@ -23,10 +24,8 @@ describe.each([
   });
   afterEach(() => jest.useRealTimers());
 
-  test("drain_in_the_test_mode_runs_the_jobs", async () => {
-    const raftq = new testing.TestRaftq();
-    await runScenario(assert, raftq, library, (worker) => raftq.drain(worker));
-    expect(raftq.jobs()[0].result).toStrictEqual({ isArray: true, failures: 1 });
+  test("drain_in_the_inline_mode_runs_the_jobs", async () => {
+    expect(await runInline(new testing.TestRaftq(), library)).toStrictEqual({ isArray: true });
   });
 
   test("run_on_a_real_node_runs_the_jobs", async () => {

@@ -6,9 +6,8 @@
  * @param {typeof import("node:assert/strict")} assert A parameter, because an ES module bundle cannot `require` it.
  * @param {import("raftq").Raftq} raftq
  * @param {typeof import("raftq")} library
- * @param {(worker: import("raftq").Worker) => Promise<void>} runWorker
  */
-module.exports = async function runScenario(assert, raftq, library, runWorker = (worker) => void worker.run()) {
+module.exports = async function runScenario(assert, raftq, library) {
   const { defineJob, JobFailedError, PermanentError, RetryError, Snooze } = library;
   const queue = `queue-${process.pid}-${Math.random()}`;
   const task = defineJob("task", { queue, retries: 1, backoff: { baseMs: 3_600_000, capMs: 3_600_000 } });
@@ -22,7 +21,7 @@ module.exports = async function runScenario(assert, raftq, library, runWorker = 
 
   const first = await raftq.submit(task, [], { runAt: new Date(Date.now() - 1_000) });
   const second = await raftq.submit(task, "permanent", { dependsOn: [first] });
-  await runWorker(worker);
+  void worker.run();
   assert.deepEqual(await first.result(), { isArray: true, failures: 1 });
   await assert.rejects(second.result(), JobFailedError);
   assert.equal((await second.info()).status, "buried");

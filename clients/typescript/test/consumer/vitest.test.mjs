@@ -3,13 +3,13 @@
 import assert from "node:assert/strict";
 import * as library from "raftq";
 import { startNode, TestRaftq } from "raftq/testing";
+import runInline from "./inline.cjs";
 import runScenario from "./scenario.cjs";
 
 vi.useFakeTimers();
 
-test("drain_in_the_test_mode_runs_the_jobs", async () => {
-  const raftq = new TestRaftq();
-  await runScenario(assert, raftq, library, (worker) => raftq.drain(worker));
+test("drain_in_the_inline_mode_runs_the_jobs", async () => {
+  assert.deepEqual(await runInline(new TestRaftq(), library), { isArray: true });
   assert.equal(vi.getTimerCount(), 0);
 });
 
@@ -20,6 +20,5 @@ test("run_on_a_real_node_runs_the_jobs", async () => {
 
 test("import_after_faking_the_timers_still_uses_real_timers", async () => {
   const [copy, testing] = [await import("raftq-copy"), await import("raftq-copy/testing")];
-  const raftq = new testing.TestRaftq();
-  await runScenario(assert, raftq, copy, (worker) => raftq.drain(worker));
+  assert.deepEqual(await runInline(new testing.TestRaftq(), copy), { isArray: true });
 });

@@ -30,7 +30,7 @@ export async function freePorts(count) {
 }
 
 /**
- * A new cluster lists all capabilities only after it has raised its feature level.
+ * A new node of 0.15.0 serves requests before it has raised its feature level.
  *
  * @param {string} server
  * @returns {Promise<boolean>}
