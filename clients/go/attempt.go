@@ -39,12 +39,11 @@ type attempt struct {
 	// hasFailedTouch means that some log lines might never reach the cluster.
 	hasFailedTouch atomic.Bool
 	// firstSteps is nil unless the job has steps to replay.
-	firstSteps *stepPage
-	// hasStepOutcomes selects the protocol for the steps. Only that protocol has isLastAttempt and finalRun.
-	hasStepOutcomes, isLastAttempt bool
-	finalRun                       *finalRun
-	// replay is nil unless the cluster takes receipts. Its backoffs count from receivedAt.
-	replay     *replayState
+	firstSteps    *stepPage
+	isLastAttempt bool
+	finalRun      *finalRun
+	// The backoffs of replay count from receivedAt.
+	replay     replayState
 	receivedAt time.Time
 	// limit is nil unless the job has a time limit.
 	limit *timeLimitContext
@@ -80,7 +79,7 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 		},
 		firstSteps: g.Job.Steps, stopRequested: make(chan struct{}, 1), executed: make(chan struct{}),
 		flushRequests: make(chan chan struct{}), renewalsEnded: make(chan struct{}),
-		hasStepOutcomes: g.Job.StepOutcomes, isLastAttempt: g.Job.StepOutcomes && g.Job.LastAttempt, finalRun: g.Job.FinalRun,
+		isLastAttempt: g.Job.LastAttempt, finalRun: g.Job.FinalRun,
 		replay: g.Replay, receivedAt: time.Now(), reported: make(chan struct{}), slot: jobSlot{counter: s.slots},
 	}
 	if !g.Started {
@@ -95,7 +94,7 @@ func (s *session) newAttempt(g grant, grantedAt time.Time) *attempt {
 }
 
 func (a *attempt) applyStop(order stopOrder) {
-	if order.Stop == "recall" && a.replay != nil {
+	if order.Stop == "recall" {
 		a.recall()
 	}
 	a.requestStop(order.cause())
@@ -119,21 +118,13 @@ func (a *attempt) prepareStart() bool {
 	if a.isUnwanted() || a.started && time.Until(a.lease.expiry()) >= a.lease.duration/2 {
 		return false
 	}
-	action := "start"
-	if a.started && !a.session.supports().Offers {
-		action = "touch" // On an older cluster, a second start doesn't renew the lease.
-	}
-	a.start, a.startSentAt = a.lease.newItem(leaseCall{Action: action}), time.Now()
+	a.start, a.startSentAt = a.lease.newItem(leaseCall{Action: "start"}), time.Now()
 	return true
 }
 
-// isUnwanted reports whether to release the job without running it. A cluster without release causes would count the
-// release of a started job as an interruption, so such a job runs even during a shutdown.
+// isUnwanted reports whether to release the job without running it.
 func (a *attempt) isUnwanted() bool {
-	if a.lease.stop != nil || context.Cause(a.ctx) == ErrJobCanceled {
-		return true
-	}
-	return a.session.claiming.Err() != nil && (!a.started || a.session.supports().ReleaseCauses)
+	return a.lease.stop != nil || context.Cause(a.ctx) == ErrJobCanceled || a.session.claiming.Err() != nil
 }
 
 func (a *attempt) run() {
@@ -332,10 +323,6 @@ func (a *attempt) report(outcome leaseCall) error {
 	if outcome.Outcome == "failure" {
 		a.warn("raftq: job failed", errors.New(outcome.Error))
 	}
-	if !a.session.supports().ReleaseCauses {
-		outcome.Cause = ""
-	}
-	outcome = a.withSupportedSummary(outcome)
 
 	if outcome.DelayLimit != nil {
 		err := a.lease.sendAlone(ctx, a.session.client, outcome)
@@ -362,14 +349,7 @@ func (a *attempt) report(outcome leaseCall) error {
 	// Without an outcome, the lease would expire and the job would run again with the same problem.
 	err = fmt.Errorf("cannot store the job's outcome: %w", err)
 	a.warn("raftq: job failed", err)
-	return a.lease.send(ctx, a.lease.newItem(a.withSupportedSummary(permanentFailureCall(err).replacing(outcome))))
-}
-
-func (a *attempt) withSupportedSummary(outcome leaseCall) leaseCall {
-	if !a.session.supports().Summaries {
-		outcome.Summary = ""
-	}
-	return outcome
+	return a.lease.send(ctx, a.lease.newItem(permanentFailureCall(err).replacing(outcome)))
 }
 
 func (a *attempt) warn(message string, err error) {

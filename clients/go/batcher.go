@@ -68,7 +68,6 @@ type batchResponse struct {
 	Results       []itemResult `json:"results"`
 	Jobs          []grant      `json:"jobs"`
 	WaitedMs      int64        `json:"waited_ms"`
-	Capabilities  capabilities `json:"capabilities"`
 	FailedHolders []int64      `json:"failed_holders"`
 }
 

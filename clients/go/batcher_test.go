@@ -8,14 +8,12 @@ import (
 	"testing"
 
 	"raftq.invalid/raftq"
-	"raftq.invalid/raftq/raftqtest"
 )
 
 // A batchTest holds each submission request until the test responds. All senders start out busy, so that the test's calls
 // are queued.
 type batchTest struct {
 	environment
-	cluster  *raftqtest.Cluster
 	requests chan heldRequest
 	blocker  heldRequest
 }
@@ -28,7 +26,7 @@ type heldRequest struct {
 
 func newBatchTest(t *testing.T) *batchTest {
 	b := &batchTest{requests: make(chan heldRequest)}
-	b.environment, b.cluster = intercepted(t, func(r sentRequest) *http.Response {
+	b.environment = intercepted(t, func(r sentRequest) *http.Response {
 		// Ignoring the request's context keeps a slow machine from causing extra tries.
 		held := heldRequest{r, make(chan *http.Response, 1)}
 		select {
@@ -38,8 +36,7 @@ func newBatchTest(t *testing.T) *batchTest {
 		select {
 		case response := <-held.response:
 			if response == nil {
-				r.Request = r.WithContext(b.ctx)
-				return must(b.cluster.Config().Transport.RoundTrip(r.Request))
+				return b.forward(r.WithContext(b.ctx))
 			}
 			return response
 		case <-b.ctx.Done():
@@ -86,8 +83,11 @@ func TestSubmit_ConcurrentCalls_ShareARequestWithOwnResults(t *testing.T) {
 	b.flush().response <- nil
 
 	assertIs(t, receive(t, invalid).Err, raftq.ErrInvalid)
-	for index, job := range raftqtest.Jobs(b.cluster, echo) {
-		assertEqual(t, []any{job.ID, job.Args}, []any{receive(t, results[index]).ID, fmt.Sprint(index)})
+	jobs := b.jobs("echo")
+	assertEqual(t, len(jobs), len(results))
+	for index, job := range jobs {
+		assertEqual(t, job.ID, receive(t, results[index]).ID)
+		assertEqual(t, string(job.Args), fmt.Sprintf(`"%d"`, index))
 	}
 }
 
@@ -165,7 +165,7 @@ func TestSubmit_CanceledAfterRejectedTry_IsNeverApplied(t *testing.T) {
 
 	assertEqual(t, receive(t, canceled).Err, context.Canceled)
 	assertIs(t, receive(t, kept).Err, nil)
-	assertEqual(t, len(raftqtest.Jobs(b.cluster, echo)), 1)
+	assertEqual(t, len(b.jobs("echo")), 1)
 }
 
 func TestSubmit_QueueExceedsByteLimit_StartsANewBatch(t *testing.T) {

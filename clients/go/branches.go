@@ -32,10 +32,6 @@ func (a *attempt) resumeLate(patience time.Duration) {
 	time.AfterFunc(patienceLifetime, func() { s.patienceByJob.Delete(id.Job) })
 
 	<-a.reported
-	if a.replay == nil {
-		a.warn("raftq: a goroutine called a step too late; wait for the handler's goroutines before returning", ErrSuspended)
-		return
-	}
 
 	// A lost lease means that the job has already resumed.
 	call := leaseCall{Action: "suspend", workflowFields: workflowFields{Resume: true, Receipt: &receipt{}}}
@@ -70,9 +66,6 @@ func (r *workflowRun) isInDoubt() bool {
 }
 
 func (r *workflowRun) doubtPeriod() time.Duration {
-	if r.yieldsToChildren() {
-		return lendingDelay
-	}
 	return max(r.patience, r.attempt.session.config.PendingWorkTimeout)
 }
 
@@ -81,7 +74,7 @@ func (r *workflowRun) provideForBranches() {
 	r.suspendedAt = time.Now()
 	if !r.isInDoubt() {
 		// An unknown branch must be able to finish its work and reveal itself.
-		r.keepsContext = r.attempt.replay != nil
+		r.keepsContext = true
 		return
 	}
 	r.suspensionNotice = fmt.Sprintf("raftq: suspending after %s without a new step; if a goroutine is still working "+

@@ -10,58 +10,58 @@ import (
 )
 
 func TestSuspend_MightLeaveABranchBehind_SaysSoInTheLog(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		nap := func(ctx context.Context) error { return raftq.Sleep(ctx, "nap", time.Hour) }
-		cases := map[string]func(context.Context) error{
-			"group": func(ctx context.Context) error {
-				return inGroup(ctx, nap, func(ctx context.Context) error { <-ctx.Done(); return nil })
-			},
-			"channel": func(ctx context.Context) error { return <-inBackground(func() error { return nap(ctx) }) },
-			"derived context": func(ctx context.Context) error {
-				ctx, cancel := context.WithCancel(ctx)
-				defer cancel()
-				return nap(ctx)
-			},
-		}
-		e.workOnFlowsWith(time.Millisecond, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			return "", cases[task.Args](ctx)
-		})
-
-		for name := range cases {
-			job := e.submitFlow(name)
-			e.awaitStatus(job.ID, raftq.StatusBlocked)
-			lines := e.logOf(job)
-			assertEqual(e.T, len(lines), 1)
-			assertContains(e.T, lines[0], "move that work into a step")
-		}
+	t.Parallel()
+	e := onNode(t)
+	nap := func(ctx context.Context) error { return raftq.Sleep(ctx, "nap", time.Hour) }
+	cases := map[string]func(context.Context) error{
+		"group": func(ctx context.Context) error {
+			return inGroup(ctx, nap, func(ctx context.Context) error { <-ctx.Done(); return nil })
+		},
+		"channel": func(ctx context.Context) error { return <-inBackground(func() error { return nap(ctx) }) },
+		"derived context": func(ctx context.Context) error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			return nap(ctx)
+		},
+	}
+	e.workOnFlowsWith(time.Millisecond, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		return "", cases[task.Args](ctx)
 	})
+
+	for name := range cases {
+		job := e.submitFlow(name)
+		e.awaitStatus(job.ID, raftq.StatusBlocked)
+		lines := e.logOf(job)
+		assertEqual(t, len(lines), 1)
+		assertContains(t, lines[0], "move that work into a step")
+	}
 }
 
 func TestSuspend_BackgroundGoroutineAndFinishedGroup_KeepNoSlot(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.workOnFlowsWith(time.Hour, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			go func() { <-e.ctx.Done() }()
-			_ = inGroup(ctx, func(ctx context.Context) error { return errorOf(new(stepLog).step(ctx, "branch", nil)) })
-			return "", raftq.Sleep(ctx, "nap", 3*time.Hour)
-		})
-
-		job := e.submitFlow("")
-		e.awaitStatus(job.ID, raftq.StatusBlocked)
-		assertEqual(e.T, e.logOf(job), nil)
+	t.Parallel()
+	e := onNode(t)
+	e.workOnFlowsWith(time.Hour, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		go func() { <-e.ctx.Done() }()
+		_ = inGroup(ctx, func(ctx context.Context) error { return errorOf(new(stepLog).step(ctx, "branch", nil)) })
+		return "", raftq.Sleep(ctx, "nap", 3*time.Hour)
 	})
+
+	job := e.submitFlow("")
+	e.awaitStatus(job.ID, raftq.StatusBlocked)
+	assertEqual(t, e.logOf(job), nil)
 }
 
 func TestSuspend_BranchesWaitForChildren_YieldTheOnlySlot(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		child := func(name string) func(context.Context) error {
-			return func(ctx context.Context) error { return errorOf(echo.Call(ctx, name, name, raftq.Queue(e.queue))) }
-		}
-		e.workOnFlowsWith(time.Hour, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			return "done", inGroup(ctx, child("a"), child("b"))
-		})
-
-		assertEqual(e.T, must(e.submitFlow("").Wait(e.ctx)), "done")
+	t.Parallel()
+	e := onNode(t)
+	child := func(name string) func(context.Context) error {
+		return func(ctx context.Context) error { return errorOf(echo.Call(ctx, name, name, raftq.Queue(e.queue))) }
+	}
+	e.workOnFlowsWith(time.Hour, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		return "done", inGroup(ctx, child("a"), child("b"))
 	})
+
+	assertEqual(t, must(e.submitFlow("").Wait(e.ctx)), "done")
 }
 
 func TestSuspend_UnknownBranchCallsAStepAfterTheHandlerReturned_ResumesTheJob(t *testing.T) {
@@ -89,18 +89,18 @@ func TestSuspend_UnknownBranchCallsAStepAfterTheHandlerReturned_ResumesTheJob(t 
 }
 
 func TestSuspend_JoinedBranchCallsAStepLate_RunsItBeforeTheJobWaits(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		var log stepLog
-		suspended := make(chan struct{})
-		markSuspended := sync.OnceFunc(func() { close(suspended) })
-		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			branch := inBackground(func() error { <-suspended; return errorOf(log.step(ctx, "ask", nil)) })
-			_ = raftq.Sleep(ctx, "nap", time.Hour)
-			markSuspended()
-			return "", <-branch
-		})
-
-		e.awaitStatus(e.submitFlow("").ID, raftq.StatusBlocked)
-		assertEqual(e.T, log.String(), "ask")
+	t.Parallel()
+	e := onNode(t)
+	var log stepLog
+	suspended := make(chan struct{})
+	markSuspended := sync.OnceFunc(func() { close(suspended) })
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		branch := inBackground(func() error { <-suspended; return errorOf(log.step(ctx, "ask", nil)) })
+		_ = raftq.Sleep(ctx, "nap", time.Hour)
+		markSuspended()
+		return "", <-branch
 	})
+
+	e.awaitStatus(e.submitFlow("").ID, raftq.StatusBlocked)
+	assertEqual(t, log.String(), "ask")
 }

@@ -17,17 +17,6 @@ const (
 	withdrawalInterval = 250 * time.Millisecond
 )
 
-// capabilities lists the optional parts of the protocol that the cluster supports.
-type capabilities struct {
-	Offers        bool
-	StopRequests  bool `json:"stop_requests"`
-	ReleaseCauses bool `json:"release_causes"`
-	Steps         bool
-	StepOutcomes  bool `json:"step_outcomes"`
-	Declarations  bool
-	Summaries     bool
-}
-
 type claimRequest struct {
 	Worker          workerIdentity `json:"worker"`
 	Queues          []string       `json:"queues"`
@@ -36,8 +25,8 @@ type claimRequest struct {
 	WaitMs          int64          `json:"wait_ms,omitempty"`
 	Start           bool           `json:"start,omitempty"`
 	StartRerunnable bool           `json:"start_rerunnable,omitempty"`
-	Steps           bool           `json:"steps,omitempty"`
-	StepOutcomes    bool           `json:"step_outcomes,omitempty"`
+	Steps           bool           `json:"steps"`
+	StepOutcomes    bool           `json:"step_outcomes"`
 }
 
 type workerIdentity struct {
@@ -49,19 +38,18 @@ type workerIdentity struct {
 // A grant is a claimed job with its lease.
 type grant struct {
 	Job struct {
-		ID           int64
-		Queue        string
-		Meta         map[string]any
-		Checkpoint   json.RawMessage
-		Tenant       string
-		Failures     int
-		Retries      int
-		ScheduledAt  int64 `json:"scheduled_at"`
-		GraceMs      int64 `json:"grace_ms"`
-		Steps        *stepPage
-		StepOutcomes bool      `json:"step_outcomes"`
-		LastAttempt  bool      `json:"last_attempt"`
-		FinalRun     *finalRun `json:"final_run"`
+		ID          int64
+		Queue       string
+		Meta        map[string]any
+		Checkpoint  json.RawMessage
+		Tenant      string
+		Failures    int
+		Retries     int
+		ScheduledAt int64 `json:"scheduled_at"`
+		GraceMs     int64 `json:"grace_ms"`
+		Steps       *stepPage
+		LastAttempt bool      `json:"last_attempt"`
+		FinalRun    *finalRun `json:"final_run"`
 	}
 	Op struct {
 		Kind      string
@@ -72,11 +60,14 @@ type grant struct {
 	Lease   int64
 	LeaseMs int64 `json:"lease_ms"`
 	Started bool
-	Replay  *replayState
+	Replay  replayState
 }
 
 func newClaimRequest(config WorkerConfig, handlers map[string]HandlerFunc) claimRequest {
-	claim := claimRequest{Worker: workerIdentity{ID: config.ID, Host: hostname(), PID: os.Getpid()}, Queues: config.Queues}
+	claim := claimRequest{
+		Worker: workerIdentity{ID: config.ID, Host: hostname(), PID: os.Getpid()}, Queues: config.Queues,
+		Steps: true, StepOutcomes: true,
+	}
 	for kind := range handlers {
 		claim.Kinds = append(claim.Kinds, kind)
 	}
@@ -89,7 +80,8 @@ func (c claimRequest) encode() []byte {
 	return body
 }
 
-// claimJobs fills the free slots until the shutdown begins or the cluster rejects the worker.
+// claimJobs fills the free slots until the shutdown begins or the cluster rejects the worker. Only the first claim
+// returns without waiting.
 func (s *session) claimJobs() error {
 	isFirst := true
 	for {
@@ -98,14 +90,18 @@ func (s *session) claimJobs() error {
 			return nil
 		}
 
-		claim := s.nextClaim(free, isFirst)
+		claim := s.claim
+		claim.Max, claim.Start = free, isFirst
+		if !isFirst {
+			claim.WaitMs, claim.StartRerunnable = longPollDuration.Milliseconds(), true
+		}
+
 		sentAt := time.Now()
 		s.isWaitingForJobs.Store(true)
 		response, err := s.sendClaim(claim)
 		s.isWaitingForJobs.Store(err == nil && len(response.Jobs) < free)
 		if err == nil {
-			isFirst = isFirst && len(claim.Kinds) == 0
-			s.setCapabilities(response.Capabilities)
+			isFirst = false
 			s.launch(claim, response, sentAt)
 			continue
 		}
@@ -119,28 +115,6 @@ func (s *session) claimJobs() error {
 			sleep(s.claiming, errorPause)
 		}
 	}
-}
-
-// nextClaim returns a claim that waits, except at first. The very first claim has no kinds and only asks for the
-// capabilities, because a job's grant decides which features its steps have.
-func (s *session) nextClaim(count int, isFirst bool) claimRequest {
-	claim := s.currentClaim()
-	claim.Max = count
-	switch supported := s.capabilities.Load(); {
-	case supported == nil:
-		claim.Start, claim.Kinds = true, []string{}
-	case isFirst:
-		claim.Start = true
-	default:
-		claim.WaitMs, claim.StartRerunnable = longPollDuration.Milliseconds(), supported.Offers
-	}
-	return claim
-}
-
-func (s *session) currentClaim() claimRequest {
-	claim, supported := s.claim, s.supports()
-	claim.Steps, claim.StepOutcomes = supported.Steps, supported.StepOutcomes
-	return claim
 }
 
 // sendClaim has no deadline before the shutdown, because only a retry under the same key recovers the jobs of a lost
@@ -186,7 +160,6 @@ func (s *session) launch(claim claimRequest, response *batchResponse, sentAt tim
 	var starts []*batchItem
 	var attempts []*attempt
 	for _, granted := range response.Jobs {
-		granted.Started = granted.Started || claim.Start
 		a := s.newAttempt(granted, grantedAt)
 		if a.prepareStart() {
 			starts = append(starts, a.start)
@@ -203,7 +176,7 @@ func (s *session) launch(claim claimRequest, response *batchResponse, sentAt tim
 // prepareLeaseCalls builds a POST /v1/leases that also claims a job for each slot that the request frees.
 func (s *session) prepareLeaseCalls(items []*batchItem) (request, func(*batchResponse)) {
 	r := request{method: http.MethodPost, path: "/v1/leases", body: appendArray([]byte(`{"items":`), items), persistent: true, contact: s.contact}
-	claim := s.currentClaim()
+	claim := s.claim
 	claim.Start = true
 	for _, item := range items {
 		if item.freesSlot && s.claiming.Err() == nil {
@@ -218,9 +191,6 @@ func (s *session) prepareLeaseCalls(items []*batchItem) (request, func(*batchRes
 
 	sentAt := time.Now()
 	return r, func(response *batchResponse) {
-		if response != nil {
-			s.setCapabilities(response.Capabilities)
-		}
 		if response == nil || len(response.Jobs) == 0 {
 			s.slots.release(claim.Max)
 			return

@@ -2,23 +2,20 @@ package raftq_test
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"raftq.invalid/raftq"
-	"raftq.invalid/raftq/raftqtest"
 )
 
 func TestRun_GrantArrivesAfterWithdrawal_ReleasesTheJobsAsUnstarted(t *testing.T) {
 	var e environment
-	var cluster *raftqtest.Cluster
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	withdrawals := make(chan struct{}, 1)
-	e, cluster = intercepted(t, func(r sentRequest) *http.Response {
+	e = intercepted(t, func(r sentRequest) *http.Response {
 		if strings.HasSuffix(r.URL.Path, "/offers") {
 			raftq.Notify(withdrawals)
 		}
@@ -27,7 +24,7 @@ func TestRun_GrantArrivesAfterWithdrawal_ReleasesTheJobsAsUnstarted(t *testing.T
 		}
 		e.submit("started")
 		e.submit("reserved", raftq.AtMostOnce())
-		response := must(cluster.Config().Transport.RoundTrip(r.Request))
+		response := e.forward(r.Request)
 		stop()
 		receive(t, withdrawals)
 		receive(t, withdrawals)
@@ -38,44 +35,42 @@ func TestRun_GrantArrivesAfterWithdrawal_ReleasesTheJobsAsUnstarted(t *testing.T
 
 	assertIs(t, worker.Run(ctx), nil)
 
-	jobs := raftqtest.Jobs(cluster, echo)
+	jobs := e.jobs("echo")
 	assertEqual(t, jobs[0].Status, raftq.StatusQueued)
 	assertEqual(t, jobs[0].Attempts, 0)
 	assertEqual(t, jobs[1].Status, raftq.StatusQueued)
 	assertEqual(t, jobs[1].Attempts, 0)
 }
 
-func TestRun_StartedJobArrivesDuringShutdown_RunsOnlyWithoutReleaseCauses(t *testing.T) {
-	for causes, want := range map[bool]string{true: `"do":"release","cause":"unstarted"`, false: `"outcome":"success"`} {
-		t.Run(fmt.Sprint(causes), func(t *testing.T) {
-			ctx, stop := context.WithCancel(context.Background())
-			defer stop()
-			leaseCalls := make(chan string, 1)
-			e, _ := intercepted(t, func(r sentRequest) *http.Response {
-				switch r.URL.Path {
-				case "/v1/claim":
-					stop()
-					return respond(http.StatusOK, fmt.Sprintf(`{"capabilities": {"release_causes": %t}, "jobs": [
-						{"job": {"id": 1}, "op": {"kind": "echo", "attempts": 1}, "lease": 1, "lease_ms": 3600000}]}`, causes))
-				case "/v1/leases":
-					leaseCalls <- r.body
-					return respond(http.StatusOK, `{"results": [{"ok": true}]}`)
-				}
-				return nil
-			})
-			worker := e.newWorker(raftq.WorkerConfig{GracePeriod: patience})
-			echo.Handle(worker, returnArgs)
-			assertIs(t, worker.Run(ctx), nil)
-			assertContains(t, receive(t, leaseCalls), want)
-		})
-	}
+func TestRun_StartedJobArrivesDuringShutdown_ReleasesItAsUnstarted(t *testing.T) {
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	leaseCalls := make(chan string, 1)
+	e := scripted(t, func(r sentRequest) *http.Response {
+		switch r.URL.Path {
+		case "/v1/claim":
+			stop()
+			return respond(http.StatusOK, `{"jobs": [
+				{"job": {"id": 1}, "op": {"kind": "echo", "attempts": 1}, "lease": 1, "lease_ms": 3600000, "started": true}]}`)
+		case "/v1/leases":
+			leaseCalls <- r.body
+			return respond(http.StatusOK, `{"results": [{"ok": true}]}`)
+		}
+		return nil
+	})
+	worker := e.newWorker(raftq.WorkerConfig{GracePeriod: patience})
+	echo.Handle(worker, returnArgs)
+
+	assertIs(t, worker.Run(ctx), nil)
+
+	assertContains(t, receive(t, leaseCalls), `"do":"release","cause":"unstarted"`)
 }
 
 func TestRun_StoppedWhileClaimsAreRejected_StopsRetrying(t *testing.T) {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	var claims atomic.Int32
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := scripted(t, func(r sentRequest) *http.Response {
 		if r.URL.Path != "/v1/claim" {
 			return nil
 		}

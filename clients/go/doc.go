@@ -12,5 +12,5 @@
 // The client finds the leader, retries every write under an idempotency key, and merges concurrent submissions into one
 // request. Jobs run at least once, so a handler must tolerate a second run of the same job.
 //
-// The package [raftq.invalid/raftq/raftqtest] runs the same code in tests without a cluster.
+// The package [raftq.invalid/raftq/raftqtest] starts a temporary node for tests.
 package raftq

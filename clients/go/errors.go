@@ -80,7 +80,7 @@ type JobError struct {
 	Reason string
 	// Message is the error text of the last attempt.
 	Message string
-	// Summary is that error on one line. It is empty on an older cluster.
+	// Summary is that error on one line.
 	Summary string
 }
 

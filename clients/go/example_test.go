@@ -4,18 +4,35 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"testing"
 	"time"
 
 	"raftq.invalid/raftq"
 	"raftq.invalid/raftq/raftqtest"
 )
 
-// exampleT takes the place of *testing.T. The examples run in memory, and an application calls raftq.NewClient and
-// Worker.Run instead of Cluster.Client and Cluster.Drain.
-type exampleT struct{}
+// exampleT takes the place of *testing.T. An application calls raftq.NewClient instead of starting a test node.
+type exampleT struct {
+	testing.TB
+	cleanups []func()
+}
 
-func (exampleT) Helper()                           {}
-func (exampleT) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+func (*exampleT) Helper()                           {}
+func (*exampleT) Fatalf(format string, args ...any) { panic(fmt.Sprintf(format, args...)) }
+func (t *exampleT) Cleanup(cleanup func())          { t.cleanups = append(t.cleanups, cleanup) }
+
+// startNode returns a node, and a context that lasts until stop is called.
+func startNode() (ctx context.Context, node *raftqtest.Node, stop func()) {
+	t := new(exampleT)
+	node = raftqtest.StartNode(t)
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	return ctx, node, func() {
+		cancel()
+		for index := len(t.cleanups) - 1; index >= 0; index-- {
+			t.cleanups[index]()
+		}
+	}
+}
 
 type Mail struct {
 	To string `json:"to"`
@@ -24,100 +41,109 @@ type Mail struct {
 var SendMail = raftq.NewKind[Mail, string]("mail", raftq.Queue("mail"), raftq.Retries(3))
 
 func Example() {
-	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	SendMail.Handle(worker, func(_ context.Context, task *raftq.Task[Mail]) (string, error) {
 		return "sent to " + task.Args.To, nil
 	})
 
 	job := must(SendMail.Submit(ctx, client, Mail{To: "ann"}))
-	cluster.Drain(worker)
+	go worker.Run(ctx)
 	fmt.Println(job.Wait(ctx))
 	// Output: sent to ann <nil>
 }
 
 func ExamplePermanent() {
-	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	SendMail.Handle(worker, func(context.Context, *raftq.Task[Mail]) (string, error) {
 		return "", raftq.Permanent(errors.New("no address"))
 	})
 
 	job := must(SendMail.Submit(ctx, client, Mail{}))
-	cluster.Drain(worker)
+	go worker.Run(ctx)
 	_, err := job.Wait(ctx)
 	fmt.Println(err)
 	// Output: raftq: job 1 did not succeed (status buried): no address
 }
 
 func ExampleSnooze() {
-	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	SendMail.Handle(worker, func(context.Context, *raftq.Task[Mail]) (string, error) {
 		return "", raftq.Snooze(time.Minute)
 	})
 
-	must(SendMail.Submit(ctx, client, Mail{To: "ann"}))
-	cluster.Drain(worker)
-	job := raftqtest.Jobs(cluster, SendMail)[0]
-	fmt.Println(job.Status, job.Delay)
-	// Output: delayed 1m0s
+	job := must(SendMail.Submit(ctx, client, Mail{To: "ann"}))
+	go worker.Run(ctx)
+	node.WaitUntilIdle()
+	fmt.Println(must(job.Info(ctx)).State)
+	// Output: scheduled
 }
 
 func ExampleRetries() {
-	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	SendMail.Handle(worker, func(context.Context, *raftq.Task[Mail]) (string, error) {
 		return "", errors.New("connection refused")
 	})
 
-	must(SendMail.Submit(ctx, client, Mail{To: "ann"}, raftq.Retries(2)))
+	job := must(SendMail.Submit(ctx, client, Mail{To: "ann"}, raftq.Retries(2)))
+	go worker.Run(ctx)
 	for range 3 {
-		cluster.Drain(worker)
-		job := raftqtest.Jobs(cluster, SendMail)[0]
-		fmt.Println(job.Attempts, job.Status, job.Delay)
-		cluster.Advance(job.Delay)
+		node.WaitUntilIdle()
+		info := must(job.Info(ctx))
+		fmt.Println(info.Attempts, info.State)
+		node.Advance(time.Hour)
 	}
 	// Output:
-	// 1 delayed 30s
-	// 2 delayed 1m0s
-	// 3 buried 0s
+	// 1 retrying
+	// 2 retrying
+	// 3 failed
 }
 
 func ExampleClient_SubmitBatch() {
-	cluster := raftqtest.New(exampleT{})
-	must(cluster.Client().SubmitBatch(context.Background(), raftq.Batch{Atomic: true, Jobs: []raftq.Spec{
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
+	results := must(client.SubmitBatch(ctx, raftq.Batch{Atomic: true, Jobs: []raftq.Spec{
 		SendMail.Spec(Mail{To: "ann"}),
 		SendMail.Spec(Mail{To: "bob"}, raftq.After(-1)),
 	}}))
-	for _, job := range raftqtest.Jobs(cluster, SendMail) {
-		fmt.Println(job.Args.To, job.Status)
+	for _, result := range results {
+		fmt.Println(must(client.JobInfo(ctx, result.ID)).Status)
 	}
 	// Output:
-	// ann queued
-	// bob blocked
+	// queued
+	// blocked
 }
 
 func ExampleClient_SetSchedule() {
-	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	fmt.Println(client.SetSchedule(ctx, raftq.Schedule{
 		Name: "digest", Cron: "30 7 * * MON", TimeZone: "Europe/Berlin", Job: SendMail.Spec(Mail{To: "team"}),
 	}))
-	must(client.RunSchedule(ctx, "digest"))
-	fmt.Println(raftqtest.Jobs(cluster, SendMail)[0].Args.To)
+	id := must(client.RunSchedule(ctx, "digest"))
+	fmt.Println(string(must(client.JobInfo(ctx, id)).Args))
 	// Output:
 	// <nil>
-	// team
+	// {"to":"team"}
 }
 
 func ExampleWorker_Use() {
-	cluster := raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	worker.Use(func(next raftq.HandlerFunc) raftq.HandlerFunc {
 		return func(ctx context.Context, task *raftq.RawTask) (any, error) {
@@ -129,14 +155,16 @@ func ExampleWorker_Use() {
 	})
 	SendMail.Handle(worker, func(context.Context, *raftq.Task[Mail]) (string, error) { return "sent", nil })
 
-	must(SendMail.Submit(context.Background(), client, Mail{To: "ann"}, raftq.Meta("customer", "acme")))
-	cluster.Drain(worker)
+	must(SendMail.Submit(ctx, client, Mail{To: "ann"}, raftq.Meta("customer", "acme")))
+	go worker.Run(ctx)
+	node.WaitUntilIdle()
 	// Output: running mail for acme
 }
 
 func ExampleStep() {
-	ctx, cluster := context.Background(), raftqtest.New(exampleT{})
-	client := cluster.Client()
+	ctx, node, stop := startNode()
+	defer stop()
+	client := node.Client()
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	order := raftq.NewKind[string, string]("order")
 	order.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
@@ -157,10 +185,10 @@ func ExampleStep() {
 	})
 
 	job := must(order.Submit(ctx, client, "ann"))
-	cluster.Drain(worker)
-	cluster.Advance(24 * time.Hour)
+	go worker.Run(ctx)
+	node.WaitUntilIdle()
+	node.Advance(24 * time.Hour)
 	fmt.Println(job.SendSignal(ctx, raftq.Signal{Name: "address", Value: "Oslo"}))
-	cluster.Drain(worker)
 	fmt.Println(job.Wait(ctx))
 	// Output:
 	// charging ann

@@ -12,97 +12,96 @@ import (
 )
 
 func TestOnFailure_Error_FreesTheKeyAndUnblocksTheGroup(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		options := []raftq.Option{raftq.OnFailure(raftq.FailureError), raftq.Unique(e.queue)}
-		child := e.submit("", append(options, raftq.Group(e.queue))...)
-		parent := e.submit("parent", raftq.AfterGroup(e.queue))
+	t.Parallel()
+	e := onNode(t)
+	options := []raftq.Option{raftq.OnFailure(raftq.FailureError), raftq.Unique(e.queue)}
+	child := e.submit("", append(options, raftq.Group(e.queue))...)
+	parent := e.submit("parent", raftq.AfterGroup(e.queue))
 
-		e.work(failOnEmpty)
+	e.work(failOnEmpty)
 
-		assertEqual(e.T, e.awaitFailure(child).Status, raftq.StatusError)
-		assertEqual(e.T, must(parent.Wait(e.ctx)), "parent")
-		assertEqual(e.T, e.submit("again", options...).Existed, false)
-	})
+	assertEqual(t, e.awaitFailure(child).Status, raftq.StatusError)
+	assertEqual(t, must(parent.Wait(e.ctx)), "parent")
+	assertEqual(t, e.submit("again", options...).Existed, false)
 }
 
 func TestAfter_BuriedJob_StartsOnlyACleanupJob(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		buried := e.submit("")
-		anyOutcome := e.submit("any", raftq.After(buried.ID, raftq.StatusSuccess, raftq.StatusError))
-		cleanup := e.submit("cleanup", raftq.After(buried.ID, raftq.StatusError))
+	t.Parallel()
+	e := onNode(t)
+	buried := e.submit("")
+	anyOutcome := e.submit("any", raftq.After(buried.ID, raftq.StatusSuccess, raftq.StatusError))
+	cleanup := e.submit("cleanup", raftq.After(buried.ID, raftq.StatusError))
 
-		e.work(failOnEmpty)
+	e.work(failOnEmpty)
 
-		assertEqual(e.T, must(cleanup.Wait(e.ctx)), "cleanup")
-		assertEqual(e.T, must(anyOutcome.Info(e.ctx)).Status, raftq.StatusBlocked)
-	})
+	assertEqual(t, must(cleanup.Wait(e.ctx)), "cleanup")
+	assertEqual(t, must(anyOutcome.Info(e.ctx)).Status, raftq.StatusBlocked)
 }
 
 func TestWork_RetryAfter_ReplacesTheBackoffAndUsesARetry(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
-			delays := map[string]time.Duration{"now": 0, "never": math.MaxInt64}
-			return "", fmt.Errorf("attempt %d: %w", task.Attempt, raftq.RetryAfter(delays[task.Args], errors.New("busy")))
-		})
-
-		now := e.submit("now", raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
-		assertEqual(e.T, e.awaitFailure(now).Message, "attempt 2: busy")
-
-		never := e.submit("never", raftq.Retries(1), raftq.Backoff(0, time.Millisecond))
-		eventually(e.T, func() bool { return must(never.Info(e.ctx)).Error != "" })
-		info := must(never.Info(e.ctx))
-		assertEqual(e.T, info.Status, raftq.StatusDelayed)
-		assertEqual(e.T, info.Attempts, 1)
+	t.Parallel()
+	e := onNode(t)
+	e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		delays := map[string]time.Duration{"now": 0, "never": math.MaxInt64}
+		return "", fmt.Errorf("attempt %d: %w", task.Attempt, raftq.RetryAfter(delays[task.Args], errors.New("busy")))
 	})
+
+	now := e.submit("now", raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
+	assertEqual(t, e.awaitFailure(now).Message, "attempt 2: busy")
+
+	never := e.submit("never", raftq.Retries(1), raftq.Backoff(0, time.Millisecond))
+	eventually(t, func() bool { return must(never.Info(e.ctx)).Error != "" })
+	info := must(never.Info(e.ctx))
+	assertEqual(t, info.Status, raftq.StatusDelayed)
+	assertEqual(t, info.Attempts, 1)
 
 	assertEqual(t, raftq.RetryAfter(time.Second, nil), nil)
 }
 
 func TestWork_AtMostOnceJob_SurvivesASnoozeButNotAnInterruption(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		job := e.submit("a", raftq.AtMostOnce(), raftq.Retries(3))
-		ctx, stop := context.WithCancel(e.ctx)
-		defer stop()
+	t.Parallel()
+	e := onNode(t)
+	job := e.submit("a", raftq.AtMostOnce(), raftq.Retries(3))
+	ctx, stop := context.WithCancel(e.ctx)
+	defer stop()
 
-		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
-		echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			if task.Attempt == 1 {
-				return "", raftq.Snooze(0)
-			}
-			stop()
-			return awaitSignal(ctx, task)
-		})
-
-		assertIs(e.T, worker.Run(ctx), nil)
-		info := must(job.Info(e.ctx))
-		assertEqual(e.T, info.Status, raftq.StatusBuried)
-		assertEqual(e.T, info.FailReason, "lost_contact")
-		assertEqual(e.T, info.Attempts, 2)
+	worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
+	echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		if task.Attempt == 1 {
+			return "", raftq.Snooze(0)
+		}
+		stop()
+		return awaitSignal(ctx, task)
 	})
+
+	assertIs(t, worker.Run(ctx), nil)
+	info := must(job.Info(e.ctx))
+	assertEqual(t, info.Status, raftq.StatusBuried)
+	assertEqual(t, info.FailReason, "lost_contact")
+	assertEqual(t, info.Attempts, 2)
 }
 
 func TestCancelAndRetry_FinishedJobs_ChangeNothing(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		canceled, succeeded := e.submit("a", raftq.Delay(time.Hour)), e.submit("b")
+	t.Parallel()
+	e := onNode(t)
+	canceled, succeeded := e.submit("a", raftq.Delay(time.Hour)), e.submit("b")
 
-		assertIs(e.T, canceled.Cancel(e.ctx), nil)
-		assertIs(e.T, canceled.Cancel(e.ctx), raftq.ErrFinished)
+	assertIs(t, canceled.Cancel(e.ctx), nil)
+	assertIs(t, canceled.Cancel(e.ctx), raftq.ErrFinished)
 
-		e.work(returnArgs)
-		must(succeeded.Wait(e.ctx))
+	e.work(returnArgs)
+	must(succeeded.Wait(e.ctx))
 
-		assertIs(e.T, e.client.Retry(e.ctx, succeeded.ID), nil)
-		assertEqual(e.T, must(succeeded.Info(e.ctx)).Status, raftq.StatusSuccess)
-	})
+	assertIs(t, e.client.Retry(e.ctx, succeeded.ID), nil)
+	assertEqual(t, must(succeeded.Info(e.ctx)).Status, raftq.StatusSuccess)
 }
 
 func TestSetSchedule_PausedSchedule_StaysPaused(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		schedule := raftq.Schedule{Name: "digest", Every: time.Hour, Job: echo.Spec("a")}
-		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)
-		assertIs(e.T, e.client.PauseSchedule(e.ctx, schedule.Name), nil)
-		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)
-		assertEqual(e.T, must(e.client.Schedules(e.ctx))[0].Paused, true)
-	})
+	t.Parallel()
+	e := onNode(t)
+	schedule := raftq.Schedule{Name: "digest", Every: time.Hour, Job: echo.Spec("a")}
+	assertIs(t, e.client.SetSchedule(e.ctx, schedule), nil)
+	assertIs(t, e.client.PauseSchedule(e.ctx, schedule.Name), nil)
+	assertIs(t, e.client.SetSchedule(e.ctx, schedule), nil)
+	assertEqual(t, must(e.client.Schedules(e.ctx))[0].Paused, true)
 }

@@ -2,6 +2,7 @@ package raftq_test
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"reflect"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -39,23 +41,16 @@ type environment struct {
 	ctx    context.Context
 	client *raftq.Client
 	queue  string
-	// advance moves the clock of an in-memory cluster. A real node uses real time.
-	advance func(time.Duration)
+	// node is nil if the test scripts every response.
+	node *raftqtest.Node
 }
 
-// onEachCluster runs a test in memory and on a real node, which also keeps the in-memory cluster faithful.
-func onEachCluster(t *testing.T, test func(e environment)) {
-	t.Parallel()
-	t.Run("memory", func(t *testing.T) {
-		cluster := raftqtest.New(t)
-		e := newEnvironment(t, cluster.Config())
-		e.advance = cluster.Advance
-		test(e)
-	})
-	t.Run("node", func(t *testing.T) { test(onNode(t)) })
+func onNode(t *testing.T) environment {
+	node := raftqtest.StartNode(t)
+	e := newEnvironment(t, node.Config())
+	e.node = node
+	return e
 }
-
-func onNode(t *testing.T) environment { return newEnvironment(t, nodeConfig(t)) }
 
 func nodeConfig(t *testing.T) raftq.Config { return raftqtest.StartNode(t).Config() }
 
@@ -65,7 +60,7 @@ func newEnvironment(t *testing.T, config raftq.Config) environment {
 	client := must(raftq.NewClient(config))
 	t.Cleanup(client.Close)
 	queue := fmt.Sprintf("%s-%d", t.Name(), time.Now().UnixNano())
-	return environment{T: t, ctx: ctx, client: client, queue: queue, advance: func(time.Duration) {}}
+	return environment{T: t, ctx: ctx, client: client, queue: queue}
 }
 
 func (e environment) submit(args string, options ...raftq.Option) *raftq.Job[string] {
@@ -137,12 +132,40 @@ func (t interceptingTransport) RoundTrip(r *http.Request) (*http.Response, error
 	return t.next.RoundTrip(r)
 }
 
-func intercepted(t *testing.T, intercept interceptor) (environment, *raftqtest.Cluster) {
+// intercepted returns a node whose client sends every request through intercept.
+func intercepted(t *testing.T, intercept interceptor) environment {
 	t.Parallel()
-	cluster := raftqtest.New(t)
-	config := cluster.Config()
+	node := raftqtest.StartNode(t)
+	config := node.Config()
 	config.Transport = interceptingTransport{config.Transport, intercept}
-	return newEnvironment(t, config), cluster
+	e := newEnvironment(t, config)
+	e.node = node
+	return e
+}
+
+// scripted is like intercepted, for a test of the transport. The inline mode accepts the submissions that get through.
+func scripted(t *testing.T, intercept interceptor) environment {
+	t.Parallel()
+	config := raftqtest.New(t).Config()
+	config.Transport = interceptingTransport{config.Transport, intercept}
+	return newEnvironment(t, config)
+}
+
+// forward sends a request to the node, past any interceptor.
+func (e environment) forward(r *http.Request) *http.Response {
+	return must(e.node.Config().Transport.RoundTrip(r))
+}
+
+// jobs lists the node's jobs of one kind in the order of submission, past any interceptor.
+func (e environment) jobs(kind string) []*raftq.JobInfo {
+	jobs := must(e.node.Client().ListJobs(e.ctx, raftq.JobFilter{}))
+	slices.SortFunc(jobs, func(a, b *raftq.JobInfo) int { return cmp.Compare(a.ID, b.ID) })
+	return slices.DeleteFunc(jobs, func(job *raftq.JobInfo) bool { return job.Kind != kind })
+}
+
+// acceptJob responds to the submission of one job.
+func acceptJob(w http.ResponseWriter, _ *http.Request) {
+	_, _ = io.WriteString(w, `{"results": [{"ok": true, "id": 1}]}`)
 }
 
 func respond(status int, body string) *http.Response {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -72,8 +71,8 @@ type JobInfo struct {
 	Args     json.RawMessage
 	Progress json.RawMessage
 	Result   json.RawMessage
-	// State and Title are empty if the node is too old to report them. A title is one line, such as mail(to="ann").
-	State State
+	State    State
+	// Title is one line, such as mail(to="ann").
 	Title string
 	// Index and Params are nil unless the job belongs to a sweep.
 	Index  *int64
@@ -149,7 +148,7 @@ func (c *Client) readJob(ctx context.Context, id int64) (*jobRecord, error) {
 	return &record, err
 }
 
-// followContinuations returns the latest job of a workflow. Older nodes report only the next job of the chain.
+// followContinuations returns the latest job of a workflow.
 func followContinuations(ctx context.Context, id int64, read func(context.Context, int64) (*jobRecord, error)) (*jobRecord, error) {
 	record, err := read(ctx, id)
 	for err == nil && record.ContinuedAs != 0 {
@@ -195,7 +194,7 @@ func (c *Client) Retry(ctx context.Context, id int64) error {
 	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/kick", id), nil)
 }
 
-// RetryFrom retries a workflow, and runs the named step and all later steps again. It needs feature level 13.
+// RetryFrom retries a workflow, and runs the named step and all later steps again.
 func (c *Client) RetryFrom(ctx context.Context, id int64, step string) error {
 	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/retry", id), map[string]string{"from_step": step}, nil)
 }
@@ -205,18 +204,8 @@ func (c *Client) Delete(ctx context.Context, id int64) error {
 	return c.Do(ctx, http.MethodDelete, fmt.Sprintf("/v1/jobs/%d", id), nil, nil)
 }
 
-// withJobFields calls send with the fields of a jobRecord, because a list contains only the fields that the request
-// names. If an older node rejects the newer fields, it calls send again without them.
-func withJobFields(send func(fields string) error) error {
-	err := send(basicJobFields + ",state,title,index,params")
-	var rejection *Error
-	if errors.As(err, &rejection) && rejection.Code == ErrInvalid && rejection.Details["field"] == "fields" {
-		return send(basicJobFields)
-	}
-	return err
-}
-
-const basicJobFields = "id,kind,queue,name,status,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
+// jobFields lists the fields of a jobRecord, because a list contains only the fields that the request names.
+const jobFields = "id,kind,queue,name,state,status,title,index,params,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
 
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {

@@ -68,7 +68,7 @@ func (l *lease) await(ctx context.Context, item *batchItem, sentAt time.Time) er
 	}
 }
 
-// sendAlone sends a call that a cluster at an older feature level rejects together with the rest of its request.
+// sendAlone sends a call in its own request and within the client's timeout, so that the caller can replace it if it fails.
 func (l *lease) sendAlone(ctx context.Context, client *Client, call leaseCall) error {
 	call.Job, call.Lease = l.id.Job, l.id.Lease
 	var response struct{ Results [1]itemResult }

@@ -31,8 +31,7 @@ func (s *session) lenderPollPause() time.Duration {
 
 // lendSlotWhenDue returns when to look at the blocked run again.
 func (r *workflowRun) lendSlotWhenDue(suspensionDue time.Time) time.Time {
-	// Without step outcomes, a run that fails to reclaim a slot could not requeue its job.
-	if !r.attempt.hasStepOutcomes || !r.isInDoubt() {
+	if !r.isInDoubt() {
 		return suspensionDue
 	}
 

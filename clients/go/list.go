@@ -41,15 +41,12 @@ func (c *Client) ListJobs(ctx context.Context, filter JobFilter) ([]*JobInfo, er
 		return nil, err
 	}
 
+	query.Set("fields", jobFields)
 	var jobs []*JobInfo
 	for {
 		query.Set("limit", strconv.Itoa(min(limit-len(jobs), maxListPageSize)))
 		var page jobPage[jobRecord]
-		err := withJobFields(func(fields string) error {
-			query.Set("fields", fields)
-			return c.Do(ctx, http.MethodGet, "/v1/jobs?"+query.Encode(), nil, &page)
-		})
-		if err != nil {
+		if err := c.Do(ctx, http.MethodGet, "/v1/jobs?"+query.Encode(), nil, &page); err != nil {
 			return nil, err
 		}
 

@@ -49,8 +49,7 @@ func Lease(duration time.Duration) Option { return func(s *Spec) { s.Lease = dur
 // default, a job has no time limit.
 func TimeLimit(limit time.Duration) Option { return func(s *Spec) { s.TimeLimit = limit } }
 
-// Expire fails the job with the reason "expired" if it still waits for an attempt this long after its submission. It needs
-// feature level 14.
+// Expire fails the job with the reason "expired" if it still waits for an attempt this long after its submission.
 func Expire(deadline time.Duration) Option { return Field("expire_ms", toMillis(max(deadline, 0))) }
 
 // GracePeriod sets how long the handler has to return after a cancellation or the [TimeLimit], before the cluster stops

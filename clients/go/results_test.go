@@ -21,26 +21,26 @@ func (e environment) groupResults(name string) (results []raftq.Result, err erro
 }
 
 func TestResults_OfDependenciesAndGroups_NeverHideAFailure(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		first := e.submit("a")
-		e.submit("b", raftq.Group("g"))
-		e.submit("", raftq.Group("g"), raftq.OnFailure(raftq.FailureError))
-		var failure *raftq.JobError
-		assertEqual(e.T, errors.As(errorOf(raftq.DecodeResults[string](must(e.groupResults("g")))), &failure), true)
-		assertEqual(e.T, failure.Status, raftq.StatusQueued)
+	t.Parallel()
+	e := onNode(t)
+	first := e.submit("a")
+	e.submit("b", raftq.Group("g"))
+	e.submit("", raftq.Group("g"), raftq.OnFailure(raftq.FailureError))
+	var failure *raftq.JobError
+	assertEqual(t, errors.As(errorOf(raftq.DecodeResults[string](must(e.groupResults("g")))), &failure), true)
+	assertEqual(t, failure.Status, raftq.StatusQueued)
 
-		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			inputs := must(task.Inputs(ctx))
-			return fmt.Sprint(must(raftq.DecodeResults[string](inputs[:2])), inputs[2].Decode(new(string))), nil
-		})
-		job := e.submitFlow("", raftq.After(first.ID), raftq.AfterGroup("g"))
-		assertEqual(e.T, must(job.Wait(e.ctx)), "[a b] raftq: job 3 did not succeed (status error): empty")
-		assertIs(e.T, errorOf(e.groupResults("unknown")), raftq.ErrNotFound)
+	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		inputs := must(task.Inputs(ctx))
+		return fmt.Sprint(must(raftq.DecodeResults[string](inputs[:2])), inputs[2].Decode(new(string))), nil
 	})
+	job := e.submitFlow("", raftq.After(first.ID), raftq.AfterGroup("g"))
+	assertEqual(t, must(job.Wait(e.ctx)), "[a b] raftq: job 3 did not succeed (status error): empty")
+	assertIs(t, errorOf(e.groupResults("unknown")), raftq.ErrNotFound)
 }
 
 func TestGroupResults_PagesWithDeletedJobs_ReportsThem(t *testing.T) {
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := scripted(t, func(r sentRequest) *http.Response {
 		return respond(http.StatusOK, map[string]string{
 			"":  `{"results": [{"id": 1, "status": "success"}], "deleted": 2, "next": "a"}`,
 			"a": `{"results": [], "next": "b"}`,
@@ -59,7 +59,7 @@ func TestWait_MoreJobsThanFourPollsHold_RotatesOverFourConnections(t *testing.T)
 	const count = 4100
 	var mu sync.Mutex
 	active, peak, polled := 0, 0, map[string]bool{}
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := scripted(t, func(r sentRequest) *http.Response {
 		ids := strings.Split(r.URL.Query().Get("ids"), ",")
 		assertEqual(t, len(ids) <= 1000, true)
 
@@ -94,7 +94,7 @@ func TestWait_MoreJobsThanFourPollsHold_RotatesOverFourConnections(t *testing.T)
 
 func TestWait_EveryConnectionIsBusy_StillServesANewJob(t *testing.T) {
 	polls := make(chan struct{}, 100)
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := scripted(t, func(r sentRequest) *http.Response {
 		if strings.Contains(r.URL.Query().Get("ids"), "5") {
 			return respond(http.StatusOK, `{"jobs": [{"id": 5, "missing": true}]}`)
 		}
@@ -120,7 +120,7 @@ func TestWait_EveryConnectionIsBusy_StillServesANewJob(t *testing.T) {
 
 func TestSubmit_FromHandler_NamesTheRunningJob(t *testing.T) {
 	parents := make(chan string, 2)
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if r.Method == http.MethodPost && r.URL.Path == "/v1/jobs" {
 			parents <- r.Header.Get("Raftq-Parent-Job")
 		}

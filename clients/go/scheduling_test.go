@@ -10,14 +10,7 @@ import (
 	"time"
 
 	"raftq.invalid/raftq"
-	"raftq.invalid/raftq/raftqtest"
 )
-
-// awaitFeatures waits until a new node has raised its feature level. The client retries `busy` until then.
-func (e environment) awaitFeatures() {
-	_, err := e.client.GroupInfo(e.ctx, "missing")
-	assertIs(e.T, err, raftq.ErrNotFound)
-}
 
 func failOnEmpty(_ context.Context, task *raftq.Task[string]) (string, error) {
 	if task.Args == "" {
@@ -27,79 +20,75 @@ func failOnEmpty(_ context.Context, task *raftq.Task[string]) (string, error) {
 }
 
 func TestSubmit_WithConflictPolicies_ReportsEachOutcome(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		key := raftq.Unique(e.queue)
-		created, existing := e.submit("a", key), e.submit("b", key)
-		replaced := e.submit("", key, raftq.OnConflict(raftq.ConflictReplace))
+	t.Parallel()
+	e := onNode(t)
+	key := raftq.Unique(e.queue)
+	created, existing := e.submit("a", key), e.submit("b", key)
+	replaced := e.submit("", key, raftq.OnConflict(raftq.ConflictReplace))
 
-		e.work(failOnEmpty)
-		e.awaitFailure(created)
+	e.work(failOnEmpty)
+	e.awaitFailure(created)
 
-		retried := e.submit("c", key, raftq.OnConflict(raftq.ConflictRetryFailed))
-		assertEqual(e.T, must(created.Wait(e.ctx)), "c")
-		assertEqual(e.T, []raftq.SubmitOutcome{created.Outcome, existing.Outcome, replaced.Outcome, retried.Outcome},
-			[]raftq.SubmitOutcome{raftq.OutcomeCreated, raftq.OutcomeExisting, raftq.OutcomeReplaced, raftq.OutcomeRetried})
-	})
+	retried := e.submit("c", key, raftq.OnConflict(raftq.ConflictRetryFailed))
+	assertEqual(t, must(created.Wait(e.ctx)), "c")
+	assertEqual(t, []raftq.SubmitOutcome{created.Outcome, existing.Outcome, replaced.Outcome, retried.Outcome},
+		[]raftq.SubmitOutcome{raftq.OutcomeCreated, raftq.OutcomeExisting, raftq.OutcomeReplaced, raftq.OutcomeRetried})
 }
 
 func TestWaitGroup_MaxFailsReached_HoldsTheRestAndRunsTheErrorCallback(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		e.submit("", raftq.Group(e.queue), raftq.MaxFails(1))
-		e.submit("later", raftq.Group(e.queue), raftq.MaxFails(1), raftq.Delay(time.Hour))
-		callback := e.submit("alert", raftq.AfterGroup(e.queue, raftq.StatusError))
+	t.Parallel()
+	e := onNode(t)
+	e.submit("", raftq.Group(e.queue), raftq.MaxFails(1))
+	e.submit("later", raftq.Group(e.queue), raftq.MaxFails(1), raftq.Delay(time.Hour))
+	callback := e.submit("alert", raftq.AfterGroup(e.queue, raftq.StatusError))
 
-		e.work(failOnEmpty)
-		group := must(e.client.WaitGroup(e.ctx, e.queue))
+	e.work(failOnEmpty)
+	group := must(e.client.WaitGroup(e.ctx, e.queue))
 
-		assertEqual(e.T, group.Counts, raftq.GroupCounts{Failed: 1, OnHold: 1})
-		assertEqual(e.T, group.Outcome, raftq.StatusError)
-		assertEqual(e.T, must(callback.Wait(e.ctx)), "alert")
-	})
+	assertEqual(t, group.Counts, raftq.GroupCounts{Failed: 1, OnHold: 1})
+	assertEqual(t, group.Outcome, raftq.StatusError)
+	assertEqual(t, must(callback.Wait(e.ctx)), "alert")
 }
 
 func TestWork_ClaimedJob_HasTenantRetriesAndScheduledTime(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		start := time.UnixMilli(time.Now().Add(-time.Hour).UnixMilli())
-		gpu := e.submit("gpu", raftq.Resource("gpu", 0.5))
-		job := e.submit("a", raftq.Tenant("acme"), raftq.Retries(2), raftq.RunAt(start))
-		e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
-			assertEqual(e.T, task.Failures, 0)
-			assertEqual(e.T, task.Retries, 2)
-			assertEqual(e.T, task.ScheduledAt.Equal(start), true)
-			return task.Tenant, nil
-		})
-
-		assertEqual(e.T, must(job.Wait(e.ctx)), "acme")
-		assertEqual(e.T, must(gpu.Info(e.ctx)).Attempts, 0)
+	t.Parallel()
+	e := onNode(t)
+	start := time.UnixMilli(time.Now().Add(-time.Hour).UnixMilli())
+	gpu := e.submit("gpu", raftq.Resource("gpu", 0.5))
+	job := e.submit("a", raftq.Tenant("acme"), raftq.Retries(2), raftq.RunAt(start))
+	e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		assertEqual(t, task.Failures, 0)
+		assertEqual(t, task.Retries, 2)
+		assertEqual(t, task.ScheduledAt.Equal(start), true)
+		return task.Tenant, nil
 	})
+
+	assertEqual(t, must(job.Wait(e.ctx)), "acme")
+	assertEqual(t, must(gpu.Info(e.ctx)).Attempts, 0)
 }
 
 func TestWork_SnoozeLimit_DelaysTheOtherJobsOfTheGroup(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		limit := raftq.Limit(e.queue, 1)
-		e.submit("throttled", limit)
-		blocked, last := e.submit("blocked", limit), e.submit("last")
+	t.Parallel()
+	e := onNode(t)
+	limit := raftq.Limit(e.queue, 1)
+	e.submit("throttled", limit)
+	blocked, last := e.submit("blocked", limit), e.submit("last")
 
-		worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
-		echo.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
-			if task.Args == "throttled" {
-				return "", raftq.SnoozeLimit(e.queue, time.Hour)
-			}
-			return task.Args, nil
-		})
-
-		e.run(worker)
-		must(last.Wait(e.ctx))
-		assertEqual(e.T, must(blocked.Info(e.ctx)).Attempts, 0)
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
+	echo.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		if task.Args == "throttled" {
+			return "", raftq.SnoozeLimit(e.queue, time.Hour)
+		}
+		return task.Args, nil
 	})
+
+	e.run(worker)
+	must(last.Wait(e.ctx))
+	assertEqual(t, must(blocked.Info(e.ctx)).Attempts, 0)
 }
 
 func TestWork_SnoozeLimitRejected_SnoozesOnlyTheJob(t *testing.T) {
-	e, cluster := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if strings.Contains(r.body, "delay_limit") {
 			return reject("invalid")
 		}
@@ -111,26 +100,9 @@ func TestWork_SnoozeLimitRejected_SnoozesOnlyTheJob(t *testing.T) {
 		return "", raftq.SnoozeLimit("", time.Hour)
 	})
 
-	cluster.Drain(worker)
+	e.run(worker)
 
-	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusDelayed)
-}
-
-func TestDrain_WithRateLimit_RunsOnePeriodAtATime(t *testing.T) {
-	cluster := raftqtest.New(t)
-	e := newEnvironment(t, cluster.Config())
-	for range 3 {
-		e.submit("a", raftq.RateLimit("smtp", 2, time.Minute))
-	}
-	worker := e.newWorker(raftq.WorkerConfig{})
-	echo.Handle(worker, returnArgs)
-
-	cluster.Drain(worker)
-	assertEqual(t, raftqtest.Jobs(cluster, echo)[2].Status, raftq.StatusQueued)
-
-	cluster.Advance(time.Minute)
-	cluster.Drain(worker)
-	assertEqual(t, raftqtest.Jobs(cluster, echo)[2].Status, raftq.StatusSuccess)
+	e.awaitStatus(job.ID, raftq.StatusDelayed)
 }
 
 func TestSubmit_LimitDiffers_LogsOneWarning(t *testing.T) {
@@ -138,7 +110,6 @@ func TestSubmit_LimitDiffers_LogsOneWarning(t *testing.T) {
 	config := nodeConfig(t)
 	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
 	e := newEnvironment(t, config)
-	e.awaitFeatures()
 
 	for _, count := range []int{5, 6, 6} {
 		e.submit("a", raftq.RateLimit(e.queue, count, time.Second))

@@ -40,11 +40,8 @@ type session struct {
 	patienceByJob sync.Map
 	// isWaitingForJobs means that the worker has a free slot.
 	isWaitingForJobs atomic.Bool
-	// capabilities comes from the latest response, and is nil before the first one.
-	capabilities    atomic.Pointer[capabilities]
-	wakeStopWatcher chan struct{}
-	// registrationIsDue asks for a registration, because the cluster now accepts the queues and kinds, or the
-	// stuck handlers have changed.
+	wakeStopWatcher  chan struct{}
+	// registrationIsDue asks for a registration, because the stuck handlers have changed.
 	registrationIsDue chan struct{}
 
 	// A shutdown cancels these contexts in order. They stop claims, signal handlers, abandon handlers, and abandon lease calls.
@@ -120,23 +117,6 @@ func (s *session) awaitSignaledHandlers() {
 	}
 }
 
-func (s *session) supports() capabilities {
-	if supported := s.capabilities.Load(); supported != nil {
-		return *supported
-	}
-	return capabilities{}
-}
-
-func (s *session) setCapabilities(supported capabilities) {
-	previous := s.capabilities.Swap(&supported)
-	if previous == nil || *previous != supported {
-		notify(s.wakeStopWatcher)
-	}
-	if supported.Declarations && (previous == nil || !previous.Declarations) {
-		notify(s.registrationIsDue)
-	}
-}
-
 func (s *session) workerPath() string { return "/v1/workers/" + url.PathEscape(s.config.ID) }
 
 // stayRegistered lists the worker in `raftq worker list` until ctx is done. Claims work without a registration, so errors are
@@ -145,12 +125,9 @@ func (s *session) stayRegistered(ctx context.Context) {
 	path := s.workerPath()
 	registration := map[string]any{
 		"kind": "go", "host": s.claim.Worker.Host, "pid": s.claim.Worker.PID, "slots": s.config.Slots,
-		"ttl_ms": registrationTTL.Milliseconds(),
+		"queues": s.claim.Queues, "kinds": s.claim.Kinds, "ttl_ms": registrationTTL.Milliseconds(),
 	}
 	for ctx.Err() == nil {
-		if s.supports().Declarations {
-			registration["queues"], registration["kinds"] = s.claim.Queues, s.claim.Kinds
-		}
 		delete(registration, "metadata")
 		if report := s.stuck.report(); report != nil {
 			registration["metadata"] = map[string]any{"stuck_handlers": report}

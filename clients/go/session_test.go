@@ -10,63 +10,62 @@ import (
 	"time"
 
 	"raftq.invalid/raftq"
-	"raftq.invalid/raftq/raftqtest"
 )
 
 func TestRun_StoppedDuringGracePeriod_FinishesWithoutClaimingMore(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		first, second := e.submit("first"), e.submit("second")
-		ctx, stop := context.WithCancel(e.ctx)
-		defer stop()
-		worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: patience})
-		echo.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			stop()
-			return "", ctx.Err()
-		})
-
-		assertIs(e.T, worker.Run(ctx), nil)
-		assertEqual(e.T, must(first.Info(e.ctx)).Status, raftq.StatusSuccess)
-		assertEqual(e.T, must(second.Info(e.ctx)).Status, raftq.StatusQueued)
+	t.Parallel()
+	e := onNode(t)
+	first, second := e.submit("first"), e.submit("second")
+	ctx, stop := context.WithCancel(e.ctx)
+	defer stop()
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: patience})
+	echo.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		stop()
+		return "", ctx.Err()
 	})
+
+	assertIs(t, worker.Run(ctx), nil)
+	assertEqual(t, must(first.Info(e.ctx)).Status, raftq.StatusSuccess)
+	assertEqual(t, must(second.Info(e.ctx)).Status, raftq.StatusQueued)
 }
 
 func TestRun_GracePeriodExpires_RequeuesTheJob(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		job := e.submit("a")
-		ctx, stop := context.WithCancel(e.ctx)
-		defer stop()
-		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
-		echo.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			stop()
-			<-ctx.Done()
-			assertIs(e.T, context.Cause(ctx), raftq.ErrWorkerStopped)
-			return "", errors.New("an error that doesn't wrap the context's error")
-		})
-
-		assertIs(e.T, worker.Run(ctx), nil)
-		assertEqual(e.T, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
+	t.Parallel()
+	e := onNode(t)
+	job := e.submit("a")
+	ctx, stop := context.WithCancel(e.ctx)
+	defer stop()
+	worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: patience})
+	echo.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		stop()
+		<-ctx.Done()
+		assertIs(t, context.Cause(ctx), raftq.ErrWorkerStopped)
+		return "", errors.New("an error that doesn't wrap the context's error")
 	})
+
+	assertIs(t, worker.Run(ctx), nil)
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
 }
 
 func TestRun_HandlerIgnoresShutdown_ReturnsWithoutReleasing(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		job := e.submit("a", raftq.Lease(time.Hour))
-		ctx, stop := context.WithCancel(e.ctx)
-		defer stop()
-		worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: time.Millisecond})
-		echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
-			stop()
-			<-e.ctx.Done()
-			return "", nil
-		})
-
-		assertIs(e.T, worker.Run(ctx), nil)
-		assertEqual(e.T, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
+	t.Parallel()
+	e := onNode(t)
+	job := e.submit("a", raftq.Lease(time.Hour))
+	ctx, stop := context.WithCancel(e.ctx)
+	defer stop()
+	worker := e.newWorker(raftq.WorkerConfig{GracePeriod: -1, StopTimeout: time.Millisecond})
+	echo.Handle(worker, func(context.Context, *raftq.Task[string]) (string, error) {
+		stop()
+		<-e.ctx.Done()
+		return "", nil
 	})
+
+	assertIs(t, worker.Run(ctx), nil)
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
 }
 
 func TestRun_ClaimForbidden_ReturnsTheError(t *testing.T) {
-	e, _ := intercepted(t, func(sentRequest) *http.Response { return reject("forbidden") })
+	e := scripted(t, func(sentRequest) *http.Response { return reject("forbidden") })
 	worker := e.newWorker(raftq.WorkerConfig{})
 	echo.Handle(worker, returnArgs)
 	assertIs(t, worker.Run(e.ctx), raftq.ErrForbidden)
@@ -74,26 +73,31 @@ func TestRun_ClaimForbidden_ReturnsTheError(t *testing.T) {
 
 func TestRun_Backlog_ClaimsWithTheFinish(t *testing.T) {
 	var claims atomic.Int32
-	e, cluster := intercepted(t, func(r sentRequest) *http.Response {
-		if r.URL.Path == "/v1/claim" {
+	var isDone atomic.Bool
+	e := intercepted(t, func(r sentRequest) *http.Response {
+		if r.URL.Path == "/v1/claim" && !isDone.Load() {
 			claims.Add(1)
 		}
 		return nil
 	})
 
-	for range 20 {
+	for range 19 {
 		e.submit("a")
 	}
+	last := e.submit("last")
 	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
-	echo.Handle(worker, returnArgs)
+	echo.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		isDone.Store(task.Args == "last")
+		return "", nil
+	})
 
-	cluster.Drain(worker)
-	assertEqual(t, claims.Load(), 3) // The first claim asks for the capabilities, and the last finds the queue empty.
-	assertEqual(t, raftqtest.Jobs(cluster, echo)[19].Status, raftq.StatusSuccess)
+	e.run(worker)
+	must(last.Wait(e.ctx))
+	assertEqual(t, claims.Load(), 1)
 }
 
 func TestWork_LeaseRevoked_SignalsHandlerAndDiscardsOutcome(t *testing.T) {
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if strings.Contains(r.body, `"do":"touch"`) {
 			return respond(http.StatusOK, `{"results": [{"ok": false, "error": {"code": "stale_lease"}}]}`)
 		}
@@ -121,7 +125,7 @@ func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *t
 	for name, lines := range map[string][]string{"plain renewal": {"after"}, "renewal with updates": {"before", "after"}} {
 		t.Run(name, func(t *testing.T) {
 			var outage atomic.Bool
-			e, _ := intercepted(t, func(r sentRequest) *http.Response {
+			e := intercepted(t, func(r sentRequest) *http.Response {
 				if outage.Load() && r.URL.Path == "/v1/leases" {
 					return reject("no_space")
 				}
@@ -154,7 +158,7 @@ func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *t
 func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
 	var outage atomic.Bool
 	var releases atomic.Int32
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if outage.Load() && r.URL.Path == "/v1/leases" {
 			return reject("no_space")
 		}
@@ -182,7 +186,7 @@ func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
 
 func TestRun_TokenRevokedWhileAllSlotsAreBusy_ReturnsTheError(t *testing.T) {
 	var revoked atomic.Bool
-	e, _ := intercepted(t, func(sentRequest) *http.Response {
+	e := intercepted(t, func(sentRequest) *http.Response {
 		if revoked.Load() {
 			return reject("unauthorized")
 		}
@@ -200,7 +204,7 @@ func TestRun_TokenRevokedWhileAllSlotsAreBusy_ReturnsTheError(t *testing.T) {
 }
 
 func TestWork_UpdateRejected_StillFinishesTheJob(t *testing.T) {
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if strings.Contains(r.body, `"progress"`) {
 			return reject("too_large")
 		}

@@ -46,7 +46,7 @@ func (j *Job[R]) SendSignal(ctx context.Context, signal Signal) error {
 
 // SignalUnique sends a signal to the unfinished job that has a [Unique] key. If there is none, it submits job under that key
 // and signals it in one step, or returns [ErrNotFound] if job is nil. The result tells which job received the signal,
-// whether it existed, and its state. SignalUnique needs feature level 13.
+// whether it existed, and its state.
 func (c *Client) SignalUnique(ctx context.Context, unique string, signal Signal, job *Spec) (SubmitResult, error) {
 	body := uniqueSignal{Signal: signal, Unique: unique}
 	body.Key = cmp.Or(body.Key, randomHex(16))
@@ -77,9 +77,11 @@ func (c *Client) sendUniqueSignal(ctx context.Context, body uniqueSignal) (Submi
 	if err != nil {
 		return SubmitResult{}, err
 	}
-	result := c.toSubmitResult(itemResult{ID: response.ID, Existed: !response.Created})
-	result.State = response.State
-	return result, nil
+	outcome := OutcomeExisting
+	if response.Created {
+		outcome = OutcomeCreated
+	}
+	return SubmitResult{ID: response.ID, Existed: !response.Created, Outcome: outcome, State: response.State}, nil
 }
 
 func (c *Client) postSignal(ctx context.Context, path string, body any) (signalResponse, error) {

@@ -33,7 +33,7 @@ type WaitOptions struct {
 	Signal string
 }
 
-// A StepOption configures a step in [StepWith] or [StepCase]. A time limit and retries need feature level 13.
+// A StepOption configures a step in [StepWith] or [StepCase].
 type StepOption func(*stepOptions)
 
 type stepOptions struct {
@@ -59,12 +59,11 @@ func StepTimeLimit(limit time.Duration) StepOption {
 // retries, so a step with zero retries runs at most once.
 func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries = &count } }
 
-// StepCompensation marks a step that undoes earlier steps. The step never receives a cancellation, and from feature level 14,
-// only a forced cancellation interrupts it.
+// StepCompensation marks a step that undoes earlier steps. The step never receives a cancellation, and only a forced
+// cancellation interrupts it.
 func StepCompensation() StepOption { return func(o *stepOptions) { o.isCompensation = true } }
 
-// AsCompensation returns a context in which every step is a [StepCompensation], including [All], [Sleep] and [WaitFor]. Those
-// three need feature level 15.
+// AsCompensation returns a context in which every step is a [StepCompensation], including [All], [Sleep] and [WaitFor].
 func AsCompensation(ctx context.Context) context.Context {
 	return context.WithValue(ctx, compensationKey{}, true)
 }
@@ -130,7 +129,7 @@ func WaitFor[V any](ctx context.Context, name string, options WaitOptions) (V, e
 // outcome. If that outcome is a failure, the name comes with a [*StepError]. The winner is the same in every run.
 //
 // The other steps are abandoned: their contexts are canceled, they never run again, they consume no signal, and their
-// children are canceled. Race doesn't wait for their functions to return. It needs feature level 13. See [Step] for the errors.
+// children are canceled. Race doesn't wait for their functions to return. See [Step] for the errors.
 func Race(ctx context.Context, cases ...Case) (winner string, err error) {
 	if len(cases) == 0 {
 		return "", Permanent(newError(ErrInvalid, "cannot run a race without cases"))
@@ -211,14 +210,11 @@ func WaitCase[V any](name string, options WaitOptions, value *V) Case {
 
 // CompensateOnCancel makes a cancellation give the job a final run, in which the unfinished step returns a [*StepError] that
 // matches [ErrStepCanceled]. The handler can then run further steps, and the job ends as canceled. Call it before the first
-// step. It needs feature level 13. See [Step] for the errors.
+// step. See [Step] for the errors.
 func CompensateOnCancel(ctx context.Context) error {
 	r, err := runOf(ctx, "compensate on cancellation")
 	if err != nil {
 		return err
-	}
-	if err := r.attempt.requireStepOutcomes("CompensateOnCancel"); err != nil {
-		return r.fail(Permanent(err))
 	}
 	r.update(func() { r.compensates = true })
 	return nil

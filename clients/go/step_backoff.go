@@ -16,11 +16,9 @@ type stepBackoff struct {
 
 // backoffOf returns the zero value for a step that has not failed.
 func (a *attempt) backoffOf(name string) stepBackoff {
-	if a.replay != nil {
-		for _, backoff := range a.replay.Backoffs {
-			if backoff.Name == name {
-				return backoff
-			}
+	for _, backoff := range a.replay.Backoffs {
+		if backoff.Name == name {
+			return backoff
 		}
 	}
 	return stepBackoff{}

@@ -108,8 +108,6 @@ func (c *stepCall) check(s *step) error {
 	stored := r.history.steps[s.Name]
 
 	switch {
-	case !r.attempt.session.supports().Steps:
-		return fmt.Errorf("cannot run step %q: the cluster doesn't support workflows; upgrade it to feature level 12", s.Name)
 	case s.Name == "" || len(s.Name) > maxStepNameBytes || !utf8.ValidString(s.Name) || strings.ContainsFunc(s.Name, unicode.IsControl):
 		return fmt.Errorf("cannot use the step name %q: expected 1 to %d bytes of printable text", s.Name, maxStepNameBytes)
 	case isNested:
@@ -130,12 +128,6 @@ func (c *stepCall) check(s *step) error {
 	case stored != nil && stored.Children != len(s.children):
 		return fmt.Errorf("cannot replay step %q: its number of children changed from %d to %d; compute the list in a step",
 			s.Name, stored.Children, len(s.children))
-	case s.isCompensation && s.Type != stepRun && (r.attempt.replay == nil || !r.attempt.replay.Compensations):
-		return fmt.Errorf("cannot run step %q: a wait as a compensation needs feature level 15; upgrade the cluster", s.Name)
-	case len(c.steps) > 1:
-		return r.attempt.requireStepOutcomes("a race")
-	case s.timeLimit > 0 || s.retries != nil:
-		return r.attempt.requireStepOutcomes("a step's own time limit or retries")
 	}
 	return nil
 }
@@ -198,7 +190,7 @@ func (c *stepCall) close(reason string) {
 			r.sequencer.skip(r.positions[s.Name])
 		}
 		r.finished, r.newWaits = withoutStep(r.finished, s.Name), withoutStep(r.newWaits, s.Name)
-		if r.attempt.hasStepOutcomes && !s.isEmptyList() && (stored == nil || stored.Status != stepAbandoned) {
+		if !s.isEmptyList() && (stored == nil || stored.Status != stepAbandoned) {
 			spec := s.outcomeSpec()
 			spec.Abandoned, spec.Reason = true, reason
 			r.abandonments = append(r.abandonments, spec)

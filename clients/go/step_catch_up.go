@@ -29,11 +29,8 @@ type catchUpState struct {
 	isCancellationUnanswered bool
 }
 
-func newCatchUpState(outcomes []*storedStep, replay *replayState, isFinal bool) catchUpState {
+func newCatchUpState(outcomes []*storedStep, replay replayState, isFinal bool) catchUpState {
 	state := catchUpState{unreached: map[string]bool{}, landmarks: map[string]bool{}}
-	if replay == nil {
-		replay = &replayState{}
-	}
 
 	for _, stored := range outcomes {
 		// A sleep or a signal that no handler has received has had no effect.
@@ -122,7 +119,7 @@ func (s *step) canStartEarly() bool {
 	}
 
 	replay := r.attempt.replay
-	if replay == nil || replay.Interrupted == nil {
+	if replay.Interrupted == nil {
 		return s.Type == stepRun && s.retries == nil
 	}
 	return s.Type != stepSignal && !slices.Contains(replay.Interrupted, s.Name)

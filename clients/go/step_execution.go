@@ -126,10 +126,8 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 
 // unstorable fails the step permanently. A retry would repeat its effect, and failing the job would skip the compensation.
 func (s *step) unstorable(err error) *stepResult {
-	spec := legacyFailure(s.outcomeSpec(), err)
-	if s.call.run.attempt.hasStepOutcomes {
-		spec.ErrorType, spec.Reason = plainErrorType, reasonInvalidResult
-	}
+	spec, text := s.outcomeSpec(), truncateText(err.Error())
+	spec.Error, spec.ErrorType, spec.Reason = &text, plainErrorType, reasonInvalidResult
 	return &stepResult{verdict: verdictRecord, spec: spec, err: err}
 }
 
@@ -148,10 +146,6 @@ func (s *step) timedOut() *stepResult {
 
 func (s *step) failureSpec(err error) (stepSpec, error) {
 	spec := s.outcomeSpec()
-	if !s.call.run.attempt.hasStepOutcomes {
-		return legacyFailure(spec, err), nil
-	}
-
 	text := summarize(err)
 	spec.Error = &text
 	spec.ErrorType = errorType(err)
@@ -203,8 +197,7 @@ func (s *step) begin() {
 		s.phase = phaseReady
 		// Without any step, the cluster would not know that a crash of this job calls for a final run.
 		revealsWorkflow := len(r.history.steps) == 0 && (r.attempt.isLastAttempt || r.compensates)
-		needsProtection := s.isCompensation && r.attempt.replay != nil
-		if s.retries != nil || needsProtection || revealsWorkflow || r.dueAbandonments > 0 {
+		if s.retries != nil || s.isCompensation || revealsWorkflow || r.dueAbandonments > 0 {
 			s.phase, r.needsAnnouncement = phaseAnnouncing, true
 		}
 	case stored == nil:
@@ -216,7 +209,7 @@ func (s *step) begin() {
 func (s *step) launch() {
 	c, r := s.call, s.call.run
 	s.phase, s.startedAt = phaseExecuting, time.Now()
-	if r.attempt.hasStepOutcomes && !s.isAnnounced {
+	if !s.isAnnounced {
 		s.after(announcementDelay, func() { r.needsAnnouncement = true })
 	}
 

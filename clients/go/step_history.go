@@ -19,7 +19,7 @@ const bytesPerEntry = 256
 // A history mirrors the steps that the cluster has for one job. One attempt owns it at a time.
 type history struct {
 	steps map[string]*storedStep
-	// version is empty until the job has steps, and on an older cluster.
+	// version is empty until the job has steps.
 	version string
 	bytes   int
 }
@@ -135,7 +135,7 @@ func (a *attempt) loadHistory(ctx context.Context) (*history, error) {
 	}
 
 	var err error
-	if h == nil || page.Next == "" || !a.hasStepOutcomes {
+	if h == nil || page.Next == "" {
 		h = newHistory()
 	} else if page, err = a.readPage(ctx, a.replayQuery(h.version), 0); err != nil {
 		return nil, err

@@ -2,7 +2,7 @@ package raftq
 
 import "slices"
 
-// A replayState tells how far a job's earlier runs have come. Grants have it from feature level 14.
+// A replayState tells how far a job's earlier runs have come.
 type replayState struct {
 	// Received is the order of the first outcome that no handler has received, if the cluster knows it.
 	Received *uint64
@@ -13,8 +13,6 @@ type replayState struct {
 	Interrupted []string
 	// CompensatesFor is the failed step for which the handler is compensating.
 	CompensatesFor string `json:"compensates_for"`
-	// Compensations means that a wait can be a compensation.
-	Compensations bool
 }
 
 // A receipt tells the cluster what the handler has received. The workflow reference describes its fields.
@@ -61,9 +59,6 @@ func (a *attempt) allowForLostLines(r *receipt) {
 // noteOutcome is called just before a call returns a stored outcome.
 func (r *workflowRun) noteOutcome(stored *storedStep) {
 	replay := r.attempt.replay
-	if replay == nil {
-		return
-	}
 	r.delivered = max(r.delivered, stored.Order+1)
 	if stored.isCancellation() {
 		r.hasReceivedCancellation = true
@@ -79,11 +74,8 @@ func (r *workflowRun) noteOutcome(stored *storedStep) {
 	}
 }
 
-// newReceipt returns the receipt for a call with these steps, or nil if the cluster doesn't support receipts.
+// newReceipt returns the receipt for a call with these steps.
 func (r *workflowRun) newReceipt(specs []stepSpec) *receipt {
-	if r.attempt.replay == nil {
-		return nil
-	}
 	var compensations []string
 	for _, spec := range specs {
 		if !spec.hasOutcome() && r.steps[spec.Name].isCompensation {
@@ -103,7 +95,7 @@ func (r *workflowRun) finishReceipt() *receipt {
 		return nil
 	}
 	final := r.newReceipt(nil)
-	if final != nil && r.outcome.Outcome == "failure" {
+	if r.outcome.Outcome == "failure" {
 		final.Retrying = r.retrying
 		final.Resume = r.canContinue
 		final.Backoff = r.stepsInBackoff()

@@ -59,7 +59,7 @@ func (r *workflowRun) record(call leaseCall, admitted []*step) {
 }
 
 func (r *workflowRun) commit(call leaseCall) (historyChanges, error) {
-	if err := r.send(call); err != nil || !r.attempt.hasStepOutcomes {
+	if err := r.send(call); err != nil {
 		return historyChanges{}, err
 	}
 	if r.lease.latest.Steps == nil {
@@ -127,10 +127,6 @@ func (r *workflowRun) startRecording() {
 
 func (r *workflowRun) stepsCall(action string, specs []stepSpec) leaseCall {
 	call := leaseCall{Action: action, Steps: specs}
-	if !r.attempt.hasStepOutcomes {
-		return call
-	}
-
 	reached := len(r.reached)
 	call.workflowFields = workflowFields{Since: r.history.version, Reached: &reached, CompensateOnCancel: r.compensates}
 	call.Receipt = r.newReceipt(specs)
@@ -155,11 +151,7 @@ func (r *workflowRun) announcement() []runningStep {
 }
 
 func (r *workflowRun) applyRecord(specs []stepSpec, changes historyChanges) error {
-	if r.attempt.hasStepOutcomes {
-		r.failures = r.lease.latest.Failures
-	} else {
-		changes, r.failures = legacyChanges(specs, r.history), 0
-	}
+	r.failures = r.lease.latest.Failures
 
 	// The cluster doesn't send back the results of the call itself.
 	results := map[string][]byte{}

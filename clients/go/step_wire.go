@@ -62,7 +62,7 @@ type failureDetails struct {
 	Data      json.RawMessage `json:"data,omitempty"`
 }
 
-// workflowFields holds the fields of a lease call that need the capability step_outcomes.
+// workflowFields holds the fields of a lease call that only a workflow sends.
 type workflowFields struct {
 	Since string `json:"since,omitempty"`
 	// Running is a pointer, because an empty list clears the announcement and an absent one keeps it.

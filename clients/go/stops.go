@@ -9,16 +9,15 @@ import (
 
 // A stopOrder is the part of a stop request or a lease call's result that tells a job to stop.
 type stopOrder struct {
-	Stop   string `json:"stop"`
-	Cancel string `json:"cancel"`
+	Stop string `json:"stop"`
 }
 
-// cause returns the cause for the handler's context, or nil if the job can continue. Older clusters send only Cancel.
+// cause returns the cause for the handler's context, or nil if the job can continue.
 func (o stopOrder) cause() error {
-	switch {
-	case o.Stop == "timeout":
+	switch o.Stop {
+	case "timeout":
 		return ErrJobTimedOut
-	case o.Stop == "canceled", o.Stop == "" && o.Cancel != "" && o.Cancel != "none":
+	case "canceled":
 		return ErrJobCanceled
 	}
 	return nil
@@ -92,7 +91,7 @@ func (s *session) watchStops(ctx context.Context) {
 	var version uint64
 	failing := false
 	for ctx.Err() == nil {
-		if !s.supports().StopRequests || s.active.isEmpty() {
+		if s.active.isEmpty() {
 			select {
 			case <-s.wakeStopWatcher:
 			case <-ctx.Done():

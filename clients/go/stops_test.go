@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"raftq.invalid/raftq"
-	"raftq.invalid/raftq/raftqtest"
 )
 
 func awaitSignal(ctx context.Context, _ *raftq.Task[string]) (string, error) {
@@ -30,42 +29,41 @@ func TestSpec_TimeLimitAndGracePeriod_AreSentOnlyIfSet(t *testing.T) {
 }
 
 func TestWork_TimeLimitExpires_EndsContextAndUsesRetries(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			_, hasDeadline := ctx.Deadline()
-			assertEqual(e.T, hasDeadline, true)
-			<-ctx.Done()
-			assertIs(e.T, context.Cause(ctx), raftq.ErrJobTimedOut, context.DeadlineExceeded)
-			return "late", map[string]error{
-				"error": errors.New("broken pipe"), "snooze": raftq.Snooze(time.Hour),
-				"wrapped": raftq.Permanent(context.Cause(ctx)), "permanent": raftq.Permanent(errors.New("corrupt")),
-			}[task.Args]
-		})
-
-		options := []raftq.Option{
-			raftq.TimeLimit(100 * time.Millisecond), raftq.GracePeriod(time.Hour), raftq.Retries(1), raftq.Backoff(0, time.Millisecond),
-		}
-		for args, attempts := range map[string]int{"error": 2, "snooze": 2, "wrapped": 2, "permanent": 1} {
-			job := e.submit(args, options...)
-			failure := e.awaitFailure(job)
-			info := must(job.Info(e.ctx))
-			e.Run(args, func(t *testing.T) {
-				assertEqual(t, failure.Reason, "time")
-				assertEqual(t, info.Attempts, attempts)
-			})
-		}
-
-		assertEqual(e.T, must(e.submit("success", options...).Wait(e.ctx)), "late")
+	t.Parallel()
+	e := onNode(t)
+	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		_, hasDeadline := ctx.Deadline()
+		assertEqual(t, hasDeadline, true)
+		<-ctx.Done()
+		assertIs(t, context.Cause(ctx), raftq.ErrJobTimedOut, context.DeadlineExceeded)
+		return "late", map[string]error{
+			"error": errors.New("broken pipe"), "snooze": raftq.Snooze(time.Hour),
+			"wrapped": raftq.Permanent(context.Cause(ctx)), "permanent": raftq.Permanent(errors.New("corrupt")),
+		}[task.Args]
 	})
+
+	options := []raftq.Option{
+		raftq.TimeLimit(100 * time.Millisecond), raftq.GracePeriod(time.Hour), raftq.Retries(1), raftq.Backoff(0, time.Millisecond),
+	}
+	for args, attempts := range map[string]int{"error": 2, "snooze": 2, "wrapped": 2, "permanent": 1} {
+		job := e.submit(args, options...)
+		failure := e.awaitFailure(job)
+		info := must(job.Info(e.ctx))
+		e.Run(args, func(t *testing.T) {
+			assertEqual(t, failure.Reason, "time")
+			assertEqual(t, info.Attempts, attempts)
+		})
+	}
+
+	assertEqual(t, must(e.submit("success", options...).Wait(e.ctx)), "late")
 }
 
 func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
-	cluster := raftqtest.New(t)
-	e := newEnvironment(t, cluster.Config())
+	t.Parallel()
+	e := onNode(t)
 	job := e.submit("a", raftq.TimeLimit(time.Hour), raftq.AtMostOnce())
 	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-		cluster.Advance(time.Hour)
+		e.node.Advance(time.Hour)
 		return awaitSignal(ctx, task)
 	})
 
@@ -76,39 +74,38 @@ func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
 }
 
 func TestAdvance_PastTheTimeLimit_ChangesTheReasonOfAnyFailure(t *testing.T) {
-	cluster := raftqtest.New(t)
-	e := newEnvironment(t, cluster.Config())
+	t.Parallel()
+	e := onNode(t)
 	e.work(func(context.Context, *raftq.Task[string]) (string, error) {
-		cluster.Advance(time.Hour)
+		e.node.Advance(time.Hour)
 		return "", errors.New("failed before the signal")
 	})
 	assertEqual(t, e.awaitFailure(e.submit("a", raftq.TimeLimit(time.Hour))).Reason, "time")
 }
 
 func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.awaitFeatures()
-		cause := make(chan error, 1)
-		worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
-		echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			assertIs(e.T, e.client.Cancel(e.ctx, task.JobID), nil)
-			_, err := awaitSignal(ctx, task)
-			cause <- err
-			return "", err
-		})
-
-		e.run(worker)
-		failure := e.awaitFailure(e.submit("a", raftq.Lease(time.Hour)))
-		assertEqual(e.T, failure.Status, raftq.StatusCanceled)
-		assertEqual(e.T, failure.Reason, "killed")
-		assertIs(e.T, receive(e.T, cause), raftq.ErrJobCanceled)
+	t.Parallel()
+	e := onNode(t)
+	cause := make(chan error, 1)
+	worker := e.newWorker(raftq.WorkerConfig{Slots: 1})
+	echo.Handle(worker, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		assertIs(t, e.client.Cancel(e.ctx, task.JobID), nil)
+		_, err := awaitSignal(ctx, task)
+		cause <- err
+		return "", err
 	})
+
+	e.run(worker)
+	failure := e.awaitFailure(e.submit("a", raftq.Lease(time.Hour)))
+	assertEqual(t, failure.Status, raftq.StatusCanceled)
+	assertEqual(t, failure.Reason, "killed")
+	assertIs(t, receive(t, cause), raftq.ErrJobCanceled)
 }
 
 func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 	listApplied := make(chan struct{}, 1)
 	var polls atomic.Int32
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if !isStopsPoll(r) {
 			return nil
 		}
@@ -118,7 +115,7 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 			return reject("forbidden")
 		case 2:
 			return respond(http.StatusOK, `{"version": 18446744073709551615, "stops": [
-				{"job": 1, "lease": 1, "stop": "future", "cancel": "term"}, {"job": 1, "lease": 99, "stop": "canceled"},
+				{"job": 1, "lease": 1, "stop": "future"}, {"job": 1, "lease": 99, "stop": "canceled"},
 				{"job": 2, "lease": 2, "stop": "canceled"}]}`)
 		}
 
@@ -135,7 +132,7 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 			<-secondRan
 			return "undisturbed", ctx.Err()
 		}
-		// The in-memory cluster knows of no cancellation, so it grants the released job again.
+		// The node knows of no cancellation, so it grants the released job again.
 		assertEqual(t, task.Lease, int64(3))
 		assertEqual(t, task.Attempt, 1)
 		close(secondRan)
@@ -148,7 +145,7 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 }
 
 func TestWork_RenewalRejectedAfterGracePeriod_StillReportsTheOutcome(t *testing.T) {
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if strings.Contains(r.body, `"do":"touch"`) {
 			return respond(http.StatusOK, `{"results": [{"ok": false, "error": {"code": "stale_lease"}}]}`)
 		}
@@ -165,7 +162,7 @@ func TestWork_RenewalRejectedAfterGracePeriod_StillReportsTheOutcome(t *testing.
 
 func TestRun_JobGracePeriodExceedsStopTimeout_WaitsForTheHandler(t *testing.T) {
 	renewals := make(chan struct{}, 1)
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := intercepted(t, func(r sentRequest) *http.Response {
 		if strings.Contains(r.body, "cleaning up") {
 			raftq.Notify(renewals)
 		}

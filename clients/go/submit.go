@@ -1,7 +1,6 @@
 package raftq
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"net/http"
@@ -43,7 +42,7 @@ type SubmitResult struct {
 	Differs []string
 	// Err is the reason why this job of a batch was rejected.
 	Err error
-	// State is the state of the recipient of [Client.SignalUnique]. It is empty for other calls, and on an older cluster.
+	// State is the state of the recipient of [Client.SignalUnique]. It is empty for other calls.
 	State State
 }
 
@@ -212,10 +211,5 @@ func (c *Client) toSubmitResult(r itemResult) SubmitResult {
 		c.holderWarnings.log(c.transport.logger, r.ID)
 	}
 
-	// Older nodes report no outcome.
-	fallback := OutcomeCreated
-	if r.Existed {
-		fallback = OutcomeExisting
-	}
-	return SubmitResult{ID: r.ID, Existed: r.Existed, Outcome: cmp.Or(r.Outcome, fallback), Differs: r.Differs}
+	return SubmitResult{ID: r.ID, Existed: r.Existed, Outcome: r.Outcome, Differs: r.Differs}
 }

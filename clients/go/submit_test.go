@@ -19,15 +19,15 @@ func TestSubmit_LargeIntegersAndNUL_RoundTripExactly(t *testing.T) {
 		Text    string
 	}
 
-	onEachCluster(t, func(e environment) {
-		kind := raftq.NewKind[payload, payload]("exact", raftq.Queue(e.queue))
-		worker := raftq.NewWorker(e.client, raftq.WorkerConfig{})
-		kind.Handle(worker, func(_ context.Context, task *raftq.Task[payload]) (payload, error) { return task.Args, nil })
-		e.run(worker)
+	t.Parallel()
+	e := onNode(t)
+	kind := raftq.NewKind[payload, payload]("exact", raftq.Queue(e.queue))
+	worker := raftq.NewWorker(e.client, raftq.WorkerConfig{})
+	kind.Handle(worker, func(_ context.Context, task *raftq.Task[payload]) (payload, error) { return task.Args, nil })
+	e.run(worker)
 
-		sent := payload{math.MinInt64, json.Number("18446744073709551615"), "a\x00<😀>"}
-		assertEqual(e.T, must(must(kind.Submit(e.ctx, e.client, sent)).Wait(e.ctx)), sent)
-	})
+	sent := payload{math.MinInt64, json.Number("18446744073709551615"), "a\x00<😀>"}
+	assertEqual(t, must(must(kind.Submit(e.ctx, e.client, sent)).Wait(e.ctx)), sent)
 }
 
 func TestSubmit_AllOptions_ReachTheServer(t *testing.T) {
@@ -47,21 +47,21 @@ func TestSubmit_AllOptions_ReachTheServer(t *testing.T) {
 }
 
 func TestSubmit_DuplicateUniqueKey_ReturnsExistingJob(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		first, second := e.submit("a", raftq.Unique(e.queue)), e.submit("b", raftq.Unique(e.queue))
-		assertEqual(e.T, first.Existed, false)
-		assertEqual(e.T, second.Existed, true)
-		assertEqual(e.T, second.ID, first.ID)
-	})
+	t.Parallel()
+	e := onNode(t)
+	first, second := e.submit("a", raftq.Unique(e.queue)), e.submit("b", raftq.Unique(e.queue))
+	assertEqual(t, first.Existed, false)
+	assertEqual(t, second.Existed, true)
+	assertEqual(t, second.ID, first.ID)
 }
 
 func TestSubmit_RepeatedIdempotencyKey_ReplaysOrConflicts(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		key := raftq.IdempotencyKey(e.queue)
-		assertEqual(e.T, e.submit("a", key).ID, e.submit("a", key).ID)
-		_, err := echo.Submit(e.ctx, e.client, "different", key)
-		assertIs(e.T, err, raftq.ErrConflict)
-	})
+	t.Parallel()
+	e := onNode(t)
+	key := raftq.IdempotencyKey(e.queue)
+	assertEqual(t, e.submit("a", key).ID, e.submit("a", key).ID)
+	_, err := echo.Submit(e.ctx, e.client, "different", key)
+	assertIs(t, err, raftq.ErrConflict)
 }
 
 func TestSubmit_UnusableInput_FailsLocally(t *testing.T) {
@@ -99,92 +99,92 @@ func TestSubmit_Middleware_RunsInOrderOnACopy(t *testing.T) {
 }
 
 func TestSubmitBatch_InvalidJob_FailsAloneUnlessAtomic(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		jobs := []raftq.Spec{echo.Spec("valid", raftq.Queue(e.queue)), {Queue: e.queue}}
-		results := must(e.client.SubmitBatch(e.ctx, raftq.Batch{Jobs: jobs}))
-		assertIs(e.T, results[0].Err, nil)
-		assertIs(e.T, results[1].Err, raftq.ErrInvalid)
+	t.Parallel()
+	e := onNode(t)
+	jobs := []raftq.Spec{echo.Spec("valid", raftq.Queue(e.queue)), {Queue: e.queue}}
+	results := must(e.client.SubmitBatch(e.ctx, raftq.Batch{Jobs: jobs}))
+	assertIs(t, results[0].Err, nil)
+	assertIs(t, results[1].Err, raftq.ErrInvalid)
 
-		results, err := e.client.SubmitBatch(e.ctx, raftq.Batch{Jobs: jobs, Atomic: true})
-		assertIs(e.T, err, raftq.ErrInvalid)
-		assertIs(e.T, results[0].Err, raftq.ErrAborted)
-	})
+	results, err := e.client.SubmitBatch(e.ctx, raftq.Batch{Jobs: jobs, Atomic: true})
+	assertIs(t, err, raftq.ErrInvalid)
+	assertIs(t, results[0].Err, raftq.ErrAborted)
 }
 
 func TestSubmitBatch_Dependencies_OverridePriorities(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		step := raftq.NewKind[string, string]("echo", raftq.Queue(e.queue))
-		results := must(e.client.SubmitBatch(e.ctx, raftq.Batch{Jobs: []raftq.Spec{
-			step.Spec("a", raftq.Label("first")),
-			step.Spec("b", raftq.Priority(-1), raftq.AfterLabel("first")),
-			step.Spec("c", raftq.Priority(-2), raftq.After(-1), raftq.Group(e.queue)),
-			step.Spec("d", raftq.Priority(-3), raftq.AfterGroup(e.queue)),
-		}}))
+	t.Parallel()
+	e := onNode(t)
+	step := raftq.NewKind[string, string]("echo", raftq.Queue(e.queue))
+	results := must(e.client.SubmitBatch(e.ctx, raftq.Batch{Jobs: []raftq.Spec{
+		step.Spec("a", raftq.Label("first")),
+		step.Spec("b", raftq.Priority(-1), raftq.AfterLabel("first")),
+		step.Spec("c", raftq.Priority(-2), raftq.After(-1), raftq.Group(e.queue)),
+		step.Spec("d", raftq.Priority(-3), raftq.AfterGroup(e.queue)),
+	}}))
 
-		order := make(chan string, len(results))
-		e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
-			order <- task.Args
-			return "", nil
-		})
-
-		must(step.Job(e.client, results[3].ID).Wait(e.ctx))
-		assertEqual(e.T, receive(e.T, order)+receive(e.T, order)+receive(e.T, order)+receive(e.T, order), "abcd")
+	order := make(chan string, len(results))
+	e.work(func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		order <- task.Args
+		return "", nil
 	})
+
+	must(step.Job(e.client, results[3].ID).Wait(e.ctx))
+	assertEqual(t, receive(t, order)+receive(t, order)+receive(t, order)+receive(t, order), "abcd")
 }
 
 func TestWait_CanceledOrMissingJob_ReturnsTypedError(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		job := e.submit("a")
-		dependent := e.submit("b", raftq.After(job.ID))
+	t.Parallel()
+	e := onNode(t)
+	job := e.submit("a")
+	dependent := e.submit("b", raftq.After(job.ID))
 
-		assertIs(e.T, job.Cancel(e.ctx), nil)
-		assertEqual(e.T, e.awaitFailure(job).Status, raftq.StatusCanceled)
-		assertEqual(e.T, e.awaitFailure(dependent).Status, raftq.StatusCanceled)
+	assertIs(t, job.Cancel(e.ctx), nil)
+	assertEqual(t, e.awaitFailure(job).Status, raftq.StatusCanceled)
+	assertEqual(t, e.awaitFailure(dependent).Status, raftq.StatusCanceled)
 
-		_, err := e.client.Wait(e.ctx, 1<<40)
-		assertIs(e.T, err, raftq.ErrNotFound)
-	})
+	_, err := e.client.Wait(e.ctx, 1<<40)
+	assertIs(t, err, raftq.ErrNotFound)
 }
 
 func TestWait_ContextExpires_ReturnsContextError(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		ctx, cancel := context.WithTimeout(e.ctx, 20*time.Millisecond)
-		defer cancel()
-		_, err := e.submit("never runs").Wait(ctx)
-		assertIs(e.T, err, context.DeadlineExceeded)
-	})
+	t.Parallel()
+	e := onNode(t)
+	ctx, cancel := context.WithTimeout(e.ctx, 20*time.Millisecond)
+	defer cancel()
+	_, err := e.submit("never runs").Wait(ctx)
+	assertIs(t, err, context.DeadlineExceeded)
 }
 
 func TestSchedule_Lifecycle_IsVisibleInTheList(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		name := e.queue
-		find := func() (found raftq.ScheduleInfo) {
-			for _, schedule := range must(e.client.Schedules(e.ctx)) {
-				if schedule.Name == name {
-					found = schedule
-				}
+	t.Parallel()
+	e := onNode(t)
+	name := e.queue
+	find := func() (found raftq.ScheduleInfo) {
+		for _, schedule := range must(e.client.Schedules(e.ctx)) {
+			if schedule.Name == name {
+				found = schedule
 			}
-			return found
 		}
+		return found
+	}
 
-		schedule := raftq.Schedule{Name: name, Every: time.Hour, SkipMissed: true, SkipOverlap: true}
-		schedule.Job = echo.Spec("tick", raftq.Queue(e.queue))
-		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)
-		assertEqual(e.T, find().Every, time.Hour)
+	schedule := raftq.Schedule{Name: name, Every: time.Hour, SkipMissed: true, SkipOverlap: true}
+	schedule.Job = echo.Spec("tick", raftq.Queue(e.queue))
+	assertIs(t, e.client.SetSchedule(e.ctx, schedule), nil)
+	assertEqual(t, find().Every, time.Hour)
 
-		schedule.Every = 0
-		schedule.Cron = "30 2 29 2 *"
-		schedule.TimeZone = "Europe/Berlin"
-		assertIs(e.T, e.client.SetSchedule(e.ctx, schedule), nil)
-		id := must(e.client.RunSchedule(e.ctx, name))
-		assertEqual(e.T, string(must(e.client.JobInfo(e.ctx, id)).Args), `"tick"`)
-		assertIs(e.T, e.client.PauseSchedule(e.ctx, name), nil)
-		want := raftq.ScheduleInfo{Name: name, Cron: schedule.Cron, TimeZone: "Europe/Berlin", Paused: true, LastJobID: id}
-		assertEqual(e.T, find(), want)
+	schedule.Every = 0
+	schedule.Cron = "30 2 29 2 *"
+	schedule.TimeZone = "Europe/Berlin"
+	assertIs(t, e.client.SetSchedule(e.ctx, schedule), nil)
+	id := must(e.client.RunSchedule(e.ctx, name))
+	assertEqual(t, string(must(e.client.JobInfo(e.ctx, id)).Args), `"tick"`)
+	assertIs(t, e.client.PauseSchedule(e.ctx, name), nil)
+	want := raftq.ScheduleInfo{Name: name, Cron: schedule.Cron, TimeZone: "Europe/Berlin", Paused: true, LastJobID: id}
+	assertEqual(t, find(), want)
 
-		assertIs(e.T, e.client.ResumeSchedule(e.ctx, name), nil)
-		assertEqual(e.T, find().Paused, false)
-		assertIs(e.T, e.client.DeleteSchedule(e.ctx, name), nil)
-		assertEqual(e.T, find().Name, "")
-	})
+	assertIs(t, e.client.ResumeSchedule(e.ctx, name), nil)
+	assertEqual(t, find().Paused, false)
+	assertIs(t, e.client.DeleteSchedule(e.ctx, name), nil)
+	assertEqual(t, find().Name, "")
 }

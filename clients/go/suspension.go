@@ -116,7 +116,7 @@ func (r *workflowRun) defersWaits() bool {
 }
 
 func (r *workflowRun) isWorthLingering() bool {
-	if !r.attempt.hasStepOutcomes || r.isStopping() {
+	if r.isStopping() {
 		return false
 	}
 
@@ -173,7 +173,7 @@ func (r *workflowRun) quietUntil(period time.Duration) time.Time {
 
 // startFollowing makes sure that the run hears of the end of an open wait, unless it is about to suspend.
 func (r *workflowRun) startFollowing() {
-	if !r.attempt.hasStepOutcomes || r.stopFollowing != nil || r.isRecording {
+	if r.stopFollowing != nil || r.isRecording {
 		return
 	}
 	if !r.hasUndecidedStep(func(_ *step, stored *storedStep) bool { return stored.isOpen() }) {
@@ -206,7 +206,7 @@ func (r *workflowRun) noteActivity() {
 func (r *workflowRun) isRecalled() bool { return r.attempt.recalled.Err() != nil }
 
 func (r *workflowRun) isStopping() bool {
-	return r.isRecalled() || r.attempt.hasStepOutcomes && r.attempt.session.claiming.Err() != nil
+	return r.isRecalled() || r.attempt.session.claiming.Err() != nil
 }
 
 // watchForStop ends the lingering as soon as the worker begins to stop, or the cluster recalls the job.

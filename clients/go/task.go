@@ -31,8 +31,7 @@ type RawTask struct {
 	// Attempt is 1 for the first run of a job. A snooze or a suspension increments Attempt without using a retry.
 	Attempt int
 	// Failures is the number of retries that the job has used, and Retries is the limit. If they are equal, a failure is
-	// permanent. Older nodes report neither, so both are then zero. Recording a [Step] resets the job's count, but
-	// doesn't change this field.
+	// permanent. Recording a [Step] resets the job's count, but doesn't change this field.
 	Failures, Retries int
 	// ScheduledAt is when the job was meant to start: its schedule's occurrence, its start time or its submission.
 	ScheduledAt time.Time

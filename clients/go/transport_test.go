@@ -9,6 +9,8 @@ import (
 	"log"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"strings"
@@ -82,7 +84,7 @@ func TestCall_SettingIsMissing_NamesTheSetting(t *testing.T) {
 }
 
 func TestCall_TLSServer_RequiresATrustedCertificate(t *testing.T) {
-	server := httptest.NewUnstartedServer(raftqtest.New(t))
+	server := httptest.NewUnstartedServer(http.HandlerFunc(acceptJob))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
@@ -106,12 +108,11 @@ func TestCall_TLSServer_RequiresATrustedCertificate(t *testing.T) {
 }
 
 func TestCall_Redirect_KeepsTheTokenAndRemembersTheLeader(t *testing.T) {
-	cluster := raftqtest.New(t)
 	var authorization atomic.Value
 	var redirects atomic.Int32
 	leader := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		authorization.Store(r.Header.Get("Authorization"))
-		cluster.ServeHTTP(w, r)
+		acceptJob(w, r)
 	})
 	follower := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		redirects.Add(1)
@@ -149,20 +150,21 @@ func TestCall_DeadlinesShorterThanATry_LeaveAFrozenNode(t *testing.T) {
 }
 
 func TestCall_ConnectionBreaksAfterTheWrite_CreatesOneJob(t *testing.T) {
-	cluster := raftqtest.New(t)
+	e := onNode(t)
+	proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(e.node.Address())))
 	var tries atomic.Int32
 	server := serve(t, func(w http.ResponseWriter, r *http.Request) {
 		if tries.Add(1) > 1 {
-			cluster.ServeHTTP(w, r)
+			proxy.ServeHTTP(w, r)
 			return
 		}
-		cluster.ServeHTTP(httptest.NewRecorder(), r)
+		proxy.ServeHTTP(httptest.NewRecorder(), r)
 		panic(http.ErrAbortHandler)
 	})
 
 	newEnvironment(t, raftq.Config{Servers: []string{server}, Timeout: patience}).submit("a")
 
-	assertEqual(t, len(raftqtest.Jobs(cluster, echo)), 1)
+	assertEqual(t, len(e.jobs("echo")), 1)
 }
 
 func TestCall_ResponseSequence_ReportsWhetherTheWriteMightBeApplied(t *testing.T) {
@@ -182,7 +184,7 @@ func TestCall_ResponseSequence_ReportsWhetherTheWriteMightBeApplied(t *testing.T
 	} {
 		t.Run(name, func(t *testing.T) {
 			var keys []string
-			e, _ := intercepted(t, func(r sentRequest) *http.Response {
+			e := scripted(t, func(r sentRequest) *http.Response {
 				if keys = append(keys, r.key()); len(keys) <= len(test.responses) {
 					return test.responses[len(keys)-1]
 				}
@@ -217,7 +219,7 @@ func TestCall_NoLeaderAndForeignAddress_ReportsNoLeader(t *testing.T) {
 
 func TestDo_LongPoll_ExtendsTheTry(t *testing.T) {
 	var deadline time.Time
-	e, _ := intercepted(t, func(r sentRequest) *http.Response {
+	e := scripted(t, func(r sentRequest) *http.Response {
 		deadline, _ = r.Context().Deadline()
 		return respond(200, "{}")
 	})

@@ -184,9 +184,7 @@ func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.
 
 	var page jobPage[*jobRecord]
 	sentAt := time.Now()
-	err := withJobFields(func(fields string) error {
-		return w.transport.do(ctx, request{method: http.MethodGet, path: path + fields, longPoll: duration, persistent: true}, &page)
-	})
+	err := w.transport.do(ctx, request{method: http.MethodGet, path: path + jobFields, longPoll: duration, persistent: true}, &page)
 	if err != nil {
 		return nil, err
 	}

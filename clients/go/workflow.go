@@ -118,11 +118,9 @@ func (a *attempt) newWorkflow(ctx context.Context, recordLease *lease, h *histor
 	if patience, found := a.session.patienceByJob.LoadAndDelete(a.task.JobID); found {
 		w.patience = patience.(time.Duration)
 	}
-	if a.replay != nil {
-		w.unread = map[string]bool{}
-		for _, name := range a.replay.Unread {
-			w.unread[name] = true
-		}
+	w.unread = map[string]bool{}
+	for _, name := range a.replay.Unread {
+		w.unread[name] = true
 	}
 	return w
 }
@@ -135,7 +133,7 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 	go runHandler(r.handlerContext, w.attempt.session.handlers[w.attempt.task.Kind], w.attempt.task, outcomes)
 	outcome := <-outcomes
 	isTimeLimit := outcome.FailReason == reasonTime && outcome.Retryable == nil
-	outcome.RaisedByHandler = w.attempt.hasStepOutcomes && outcome.Outcome == "failure" && !isTimeLimit
+	outcome.RaisedByHandler = outcome.Outcome == "failure" && !isTimeLimit
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -191,11 +189,9 @@ func (w *workflow) newRun() *workflowRun {
 		}
 	}
 
-	if replay := w.attempt.replay; replay != nil {
-		for _, backoff := range replay.Backoffs {
-			if backoff.WaitMs > 0 {
-				r.unreplayed[backoff.Name] = true
-			}
+	for _, backoff := range w.attempt.replay.Backoffs {
+		if backoff.WaitMs > 0 {
+			r.unreplayed[backoff.Name] = true
 		}
 	}
 
@@ -327,7 +323,7 @@ func (r *workflowRun) apply(changes historyChanges) {
 		if previous := r.history.steps[stored.Name]; previous != nil && previous.Status == stored.Status {
 			continue
 		}
-		if stored.Type != stepRun && r.attempt.hasStepOutcomes {
+		if stored.Type != stepRun {
 			r.attempt.limit.restart()
 		}
 		r.noteActivity()
@@ -383,7 +379,7 @@ func (r *workflowRun) hasEnded() bool {
 	cause := context.Cause(r.jobContext)
 	switch {
 	case cause == nil, r.endCause != nil:
-	case cause == ErrWorkerStopped && r.attempt.hasStepOutcomes && len(r.undecided) > 0 && len(r.running) == 0:
+	case cause == ErrWorkerStopped && len(r.undecided) > 0 && len(r.running) == 0:
 		// No step is interrupted, so even a job that runs at most once can continue elsewhere.
 		r.mustResume = true
 		r.end(ErrSuspended, leaseCall{})

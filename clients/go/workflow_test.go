@@ -2,7 +2,6 @@ package raftq_test
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -14,7 +13,6 @@ import (
 	"time"
 
 	"raftq.invalid/raftq"
-	"raftq.invalid/raftq/raftqtest"
 )
 
 var flow = raftq.NewKind[string, string]("flow", raftq.Backoff(0, time.Millisecond))
@@ -49,7 +47,6 @@ func (e environment) workOnFlows(handler flowHandler) (stop func()) {
 }
 
 func (e environment) workOnFlowsWith(pendingWorkTimeout time.Duration, handler flowHandler) (stop func()) {
-	e.awaitFeatures()
 	worker := e.newWorker(raftq.WorkerConfig{Slots: 1, GracePeriod: -1, StopTimeout: patience, PendingWorkTimeout: pendingWorkTimeout})
 	flow.Handle(worker, handler)
 	echo.Handle(worker, failOnEmpty)
@@ -78,186 +75,179 @@ func waitFor(ctx context.Context, name string) error {
 func errorOf[T any](_ T, err error) error { return err }
 
 func TestWorkflow_EveryTypeOfStep_RunsOnceInOneSlot(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		var log stepLog
-		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			// Ignoring the errors must change nothing.
-			defer log.step(ctx, "deferred", nil)
-			first, _ := log.step(ctx, "first", nil)
-			none, _ := raftq.All[string](ctx, "none")
-			both, _ := raftq.All(ctx, "both", echo.Child("a", raftq.Queue(e.queue), raftq.Priority(1)), echo.Child("b", raftq.Queue(e.queue)))
-			one, _ := echo.Call(ctx, "one", "c", raftq.Queue(e.queue))
-			_ = raftq.Sleep(ctx, "nap", time.Millisecond)
-			early, _ := raftq.WaitFor[int](ctx, "early", raftq.WaitOptions{Signal: "vote"})
-			late, _ := raftq.WaitFor[int](ctx, "late", raftq.WaitOptions{Signal: "vote", Timeout: time.Hour})
-			decoded, _ := raftq.Step(ctx, "decoded", func(context.Context) (any, error) { return 1, nil })
-			return fmt.Sprintf("%v %T", []any{first, none, both, one, early, late}, decoded), nil
-		})
-
-		job := e.submitFlow("", raftq.AtMostOnce())
-		for range 2 {
-			assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: "vote", Value: 1, Key: "once"}), nil)
-		}
-		e.signal(job, "vote", 2)
-		eventually(e.T, func() bool {
-			e.advance(time.Millisecond)
-			return must(job.Info(e.ctx)).Status == raftq.StatusSuccess
-		})
-
-		assertEqual(e.T, must(job.Wait(e.ctx)), "[first [] [a b] c 1 2] json.Number")
-		assertEqual(e.T, log.String(), "first deferred")
-		assertIs(e.T, job.SendSignal(e.ctx, raftq.Signal{Name: "vote"}), raftq.ErrFinished)
+	t.Parallel()
+	e := onNode(t)
+	var log stepLog
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		// Ignoring the errors must change nothing.
+		defer log.step(ctx, "deferred", nil)
+		first, _ := log.step(ctx, "first", nil)
+		none, _ := raftq.All[string](ctx, "none")
+		both, _ := raftq.All(ctx, "both", echo.Child("a", raftq.Queue(e.queue), raftq.Priority(1)), echo.Child("b", raftq.Queue(e.queue)))
+		one, _ := echo.Call(ctx, "one", "c", raftq.Queue(e.queue))
+		_ = raftq.Sleep(ctx, "nap", time.Millisecond)
+		early, _ := raftq.WaitFor[int](ctx, "early", raftq.WaitOptions{Signal: "vote"})
+		late, _ := raftq.WaitFor[int](ctx, "late", raftq.WaitOptions{Signal: "vote", Timeout: time.Hour})
+		decoded, _ := raftq.Step(ctx, "decoded", func(context.Context) (any, error) { return 1, nil })
+		return fmt.Sprintf("%v %T", []any{first, none, both, one, early, late}, decoded), nil
 	})
+
+	job := e.submitFlow("", raftq.AtMostOnce())
+	for range 2 {
+		assertIs(t, job.SendSignal(e.ctx, raftq.Signal{Name: "vote", Value: 1, Key: "once"}), nil)
+	}
+	e.signal(job, "vote", 2)
+
+	assertEqual(t, must(job.Wait(e.ctx)), "[first [] [a b] c 1 2] json.Number")
+	assertEqual(t, log.String(), "first deferred")
+	assertIs(t, job.SendSignal(e.ctx, raftq.Signal{Name: "vote"}), raftq.ErrFinished)
 }
 
 func TestStep_Errors_UseRetriesThatEachRecordResets(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		var log stepLog
-		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			_, flaky := log.step(ctx, "a", errors.New("down"))
-			_, _ = log.step(ctx, "b", errors.New("down"))
-			_, _ = log.step(ctx, "c", raftq.Permanent(errors.New("declined")))
-			_, timeout := raftq.WaitFor[int](ctx, "wait", raftq.WaitOptions{Timeout: -1})
-			return fmt.Sprint(flaky, "; ", timeout), nil
-		})
-
-		job := e.submitFlow("", raftq.Retries(1))
-		eventually(e.T, func() bool {
-			e.advance(time.Second)
-			return must(job.Info(e.ctx)).Status == raftq.StatusSuccess
-		})
-
-		assertEqual(e.T, must(job.Wait(e.ctx)), `raftq: step "a" failed: down; raftq: step "wait" timed out`)
-		assertEqual(e.T, log.String(), "a a b b c")
+	t.Parallel()
+	e := onNode(t)
+	var log stepLog
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		_, flaky := log.step(ctx, "a", errors.New("down"))
+		_, _ = log.step(ctx, "b", errors.New("down"))
+		_, _ = log.step(ctx, "c", raftq.Permanent(errors.New("declined")))
+		_, timeout := raftq.WaitFor[int](ctx, "wait", raftq.WaitOptions{Timeout: -1})
+		return fmt.Sprint(flaky, "; ", timeout), nil
 	})
+
+	job := e.submitFlow("", raftq.Retries(1))
+
+	assertEqual(t, must(job.Wait(e.ctx)), `raftq: step "a" failed: down; raftq: step "wait" timed out`)
+	assertEqual(t, log.String(), "a a b b c")
 }
 
 func TestRetry_FailedStep_ContinuesUnlessAnotherStepFollowed(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		var log stepLog
-		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			_, _ = log.step(ctx, "reserve", nil)
-			_, err := log.step(ctx, "pay", raftq.Permanent(errors.New("declined")))
-			if task.Args == "refund" {
-				_, _ = log.step(ctx, "refund", nil)
-			}
-			return "", fmt.Errorf("order: %w", err)
-		})
-
-		for _, args := range []string{"plain", "refund"} {
-			job := e.submitFlow(args, raftq.Retries(5))
-			assertContains(e.T, e.awaitFailure(job).Message, "declined")
-			assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
-			e.awaitFailure(job)
-			assertEqual(e.T, must(job.Info(e.ctx)).Attempts, 2)
+	t.Parallel()
+	e := onNode(t)
+	var log stepLog
+	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		_, _ = log.step(ctx, "reserve", nil)
+		_, err := log.step(ctx, "pay", raftq.Permanent(errors.New("declined")))
+		if task.Args == "refund" {
+			_, _ = log.step(ctx, "refund", nil)
 		}
-
-		assertEqual(e.T, log.String(), "reserve pay pay reserve pay refund")
+		return "", fmt.Errorf("order: %w", err)
 	})
+
+	for _, args := range []string{"plain", "refund"} {
+		job := e.submitFlow(args, raftq.Retries(5))
+		assertContains(t, e.awaitFailure(job).Message, "declined")
+		assertIs(t, e.client.Retry(e.ctx, job.ID), nil)
+		e.awaitFailure(job)
+		assertEqual(t, must(job.Info(e.ctx)).Attempts, 2)
+	}
+
+	assertEqual(t, log.String(), "reserve pay pay reserve pay refund")
 }
 
 func TestAll_FailedChild_ExposesEveryOutcomeAndIsRetriedWithItsParent(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		failures := make(chan *raftq.StepError, 2)
-		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			_, err := raftq.All(ctx, "both", echo.Child("a", raftq.Queue(e.queue)), echo.Child("", raftq.Queue(e.queue)))
-			var failure *raftq.StepError
-			if errors.As(err, &failure) {
-				failures <- failure
-			}
-			return "", err
-		})
-
-		job := e.submitFlow("")
-		assertContains(e.T, e.awaitFailure(job).Message, "1 of 2 children did not succeed")
-		children := receive(e.T, failures).Children
-		assertEqual(e.T, must(raftq.DecodeResults[string](children[:1])), []string{"a"})
-		assertEqual(e.T, children[1].Status, raftq.StatusError)
-		assertEqual(e.T, children[1].Message, "empty")
-
-		assertIs(e.T, e.client.Retry(e.ctx, job.ID), nil)
-		assertEqual(e.T, receive(e.T, failures).Children, children)
-		for index, child := range children {
-			assertEqual(e.T, must(e.client.JobInfo(e.ctx, child.JobID)).Attempts, index+1)
+	t.Parallel()
+	e := onNode(t)
+	failures := make(chan *raftq.StepError, 2)
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		_, err := raftq.All(ctx, "both", echo.Child("a", raftq.Queue(e.queue)), echo.Child("", raftq.Queue(e.queue)))
+		var failure *raftq.StepError
+		if errors.As(err, &failure) {
+			failures <- failure
 		}
+		return "", err
 	})
+
+	job := e.submitFlow("")
+	assertContains(t, e.awaitFailure(job).Message, "1 of 2 children did not succeed")
+	children := receive(t, failures).Children
+	assertEqual(t, must(raftq.DecodeResults[string](children[:1])), []string{"a"})
+	assertEqual(t, children[1].Status, raftq.StatusError)
+	assertEqual(t, children[1].Message, "empty")
+
+	assertIs(t, e.client.Retry(e.ctx, job.ID), nil)
+	assertEqual(t, receive(t, failures).Children, children)
+	for index, child := range children {
+		assertEqual(t, must(e.client.JobInfo(e.ctx, child.JobID)).Attempts, index+1)
+	}
 }
 
 func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		var log stepLog
-		nest := func(ctx context.Context, inner func(context.Context) error) {
-			_, _ = raftq.Step(ctx, "outer", func(ctx context.Context) (int, error) { return 0, inner(ctx) })
-		}
-		cases := map[string]func(ctx context.Context, attempt int){
-			"twice in one run": func(ctx context.Context, _ int) { _, _ = raftq.All[int](ctx, "a"); _ = waitFor(ctx, "a") },
-			"printable text":   func(ctx context.Context, _ int) { _, _ = log.step(ctx, "", nil) },
-			`"own" inside`: func(ctx context.Context, _ int) {
-				nest(ctx, func(ctx context.Context) error { return <-inBackground(func() error { return waitFor(ctx, "own") }) })
-			},
-			`"captured" inside`: func(ctx context.Context, _ int) {
-				nest(ctx, func(context.Context) error { return waitFor(ctx, "captured") })
-			},
-			"cannot decode": func(ctx context.Context, _ int) {
-				_, _ = raftq.All(ctx, "a", raftq.Child[int]{Spec: echo.Spec("text", raftq.Queue(e.queue))})
-			},
-			"type changed": func(ctx context.Context, attempt int) {
-				if attempt == 1 {
-					_ = raftq.Sleep(ctx, "a", 0)
-					_, _ = raftq.Step(ctx, "replay", func(context.Context) (any, error) { return nil, raftq.Snooze(0) })
-				}
-				_ = waitFor(ctx, "a")
-			},
-			"from 1 to 0": func(ctx context.Context, attempt int) {
-				_, _ = raftq.All(ctx, "a", []raftq.Child[string]{echo.Child("a", raftq.Queue(e.queue))}[attempt-1:]...)
-			},
-			`record step "cycle"`: func(ctx context.Context, _ int) {
-				_, _ = echo.Call(ctx, "cycle", "a", raftq.Unique(`record step "cycle"`))
-			},
-			`record step "orphan"`: func(ctx context.Context, _ int) { _, _ = echo.Call(ctx, "orphan", "a", raftq.After(1<<40)) },
-		}
+	t.Parallel()
+	e := onNode(t)
+	var log stepLog
+	nest := func(ctx context.Context, inner func(context.Context) error) {
+		_, _ = raftq.Step(ctx, "outer", func(ctx context.Context) (int, error) { return 0, inner(ctx) })
+	}
+	cases := map[string]func(ctx context.Context, attempt int){
+		"twice in one run": func(ctx context.Context, _ int) { _, _ = raftq.All[int](ctx, "a"); _ = waitFor(ctx, "a") },
+		"printable text":   func(ctx context.Context, _ int) { _, _ = log.step(ctx, "", nil) },
+		`"own" inside`: func(ctx context.Context, _ int) {
+			nest(ctx, func(ctx context.Context) error { return <-inBackground(func() error { return waitFor(ctx, "own") }) })
+		},
+		`"captured" inside`: func(ctx context.Context, _ int) {
+			nest(ctx, func(context.Context) error { return waitFor(ctx, "captured") })
+		},
+		"cannot decode": func(ctx context.Context, _ int) {
+			_, _ = raftq.All(ctx, "a", raftq.Child[int]{Spec: echo.Spec("text", raftq.Queue(e.queue))})
+		},
+		"type changed": func(ctx context.Context, attempt int) {
+			if attempt == 1 {
+				_ = raftq.Sleep(ctx, "a", 0)
+				_, _ = raftq.Step(ctx, "replay", func(context.Context) (any, error) { return nil, raftq.Snooze(0) })
+			}
+			_ = waitFor(ctx, "a")
+		},
+		"from 1 to 0": func(ctx context.Context, attempt int) {
+			_, _ = raftq.All(ctx, "a", []raftq.Child[string]{echo.Child("a", raftq.Queue(e.queue))}[attempt-1:]...)
+		},
+		`record step "cycle"`: func(ctx context.Context, _ int) {
+			_, _ = echo.Call(ctx, "cycle", "a", raftq.Unique(`record step "cycle"`))
+		},
+		`record step "orphan"`: func(ctx context.Context, _ int) { _, _ = echo.Call(ctx, "orphan", "a", raftq.After(1<<40)) },
+	}
 
-		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			cases[task.Args](ctx, task.Attempt)
-			_, _ = log.step(ctx, "afterward", nil)
-			return "ignored", nil
-		})
-
-		for message := range cases {
-			job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour), raftq.Unique(message))
-			assertContains(e.T, e.awaitFailure(job).Message, message)
-		}
-
-		assertEqual(e.T, log.String(), "")
-		assertIs(e.T, waitFor(e.ctx, "outside"), raftq.ErrInvalid)
+	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		cases[task.Args](ctx, task.Attempt)
+		_, _ = log.step(ctx, "afterward", nil)
+		return "ignored", nil
 	})
+
+	for message := range cases {
+		job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour), raftq.Unique(message))
+		assertContains(t, e.awaitFailure(job).Message, message)
+	}
+
+	assertEqual(t, log.String(), "")
+	assertIs(t, waitFor(e.ctx, "outside"), raftq.ErrInvalid)
 }
 
 func TestStep_UnstorableResult_FailsOnlyTheStepAndUsesNoRetry(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		results := map[string]any{"cannot encode": math.NaN(), "the limit is": make([]byte, 2<<20)}
-		var log stepLog
-		e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			_, err := raftq.Step(ctx, "book", func(context.Context) (any, error) { return results[task.Args], nil })
-			if errors.As(err, new(*raftq.StepError)) {
-				_, _ = log.step(ctx, "undo", nil)
-			}
-			return "", err
-		})
-
-		for message := range results {
-			job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
-			assertContains(e.T, e.awaitFailure(job).Message, message)
+	t.Parallel()
+	e := onNode(t)
+	results := map[string]any{"cannot encode": math.NaN(), "the limit is": make([]byte, 2<<20)}
+	var log stepLog
+	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		_, err := raftq.Step(ctx, "book", func(context.Context) (any, error) { return results[task.Args], nil })
+		if errors.As(err, new(*raftq.StepError)) {
+			_, _ = log.step(ctx, "undo", nil)
 		}
-		assertEqual(e.T, log.String(), "undo undo")
+		return "", err
 	})
+
+	for message := range results {
+		job := e.submitFlow(message, raftq.Retries(1), raftq.Backoff(time.Hour, time.Hour))
+		assertContains(t, e.awaitFailure(job).Message, message)
+	}
+	assertEqual(t, log.String(), "undo undo")
 }
 
 func TestStep_Fails_OnlyMiddlewareSeesTheOriginalError(t *testing.T) {
-	cluster := raftqtest.New(t)
+	t.Parallel()
+	e := onNode(t)
 	declined := errors.New("declined")
 	var matches []bool
-	worker := raftq.NewWorker(cluster.Client(), raftq.WorkerConfig{})
+	worker := e.newWorker(raftq.WorkerConfig{})
 	worker.Use(func(next raftq.HandlerFunc) raftq.HandlerFunc {
 		return func(ctx context.Context, task *raftq.RawTask) (any, error) {
 			result, err := next(ctx, task)
@@ -272,62 +262,63 @@ func TestStep_Fails_OnlyMiddlewareSeesTheOriginalError(t *testing.T) {
 		return "", err
 	})
 
-	must(flow.Submit(context.Background(), cluster.Client(), ""))
-	cluster.Drain(worker)
+	stop := e.run(worker)
+	e.awaitFailure(e.submitFlow(""))
+	stop()
 	assertEqual(t, matches, []bool{false, true})
 }
 
 func TestStep_SnoozeShutdownOrTimeLimit_EndsTheAttempt(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		started := make(chan struct{}, 1)
-		var isRepaired atomic.Bool
-		handler := func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-			result, err := raftq.Step(ctx, "work", func(ctx context.Context) (string, error) {
-				if task.Attempt == 1 {
-					return "", raftq.Snooze(0)
-				} else if isRepaired.Load() {
-					return "done", nil
-				}
-				raftq.Notify(started)
-				<-ctx.Done()
-				return "", errors.New("broken pipe")
-			})
-			if errors.As(err, new(*raftq.StepError)) {
-				return "", err // This is the final run.
+	t.Parallel()
+	e := onNode(t)
+	started := make(chan struct{}, 1)
+	var isRepaired atomic.Bool
+	handler := func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		result, err := raftq.Step(ctx, "work", func(ctx context.Context) (string, error) {
+			if task.Attempt == 1 {
+				return "", raftq.Snooze(0)
+			} else if isRepaired.Load() {
+				return "done", nil
 			}
-			return result, nil
+			raftq.Notify(started)
+			<-ctx.Done()
+			return "", errors.New("broken pipe")
+		})
+		if errors.As(err, new(*raftq.StepError)) {
+			return "", err // This is the final run.
 		}
+		return result, nil
+	}
 
-		stop := e.workOnFlows(handler)
-		limited := e.submitFlow("", raftq.TimeLimit(time.Second), raftq.GracePeriod(time.Hour))
-		assertEqual(e.T, e.awaitFailure(limited).Reason, "time")
-		select {
-		case <-started:
-		default: // On a slow machine, the limit expires before the step starts.
-		}
+	stop := e.workOnFlows(handler)
+	limited := e.submitFlow("", raftq.TimeLimit(time.Second), raftq.GracePeriod(time.Hour))
+	assertEqual(t, e.awaitFailure(limited).Reason, "time")
+	select {
+	case <-started:
+	default: // On a slow machine, the limit expires before the step starts.
+	}
 
-		interrupted := e.submitFlow("")
-		receive(e.T, started)
-		stop()
+	interrupted := e.submitFlow("")
+	receive(t, started)
+	stop()
 
-		isRepaired.Store(true)
-		e.workOnFlows(handler)
-		assertEqual(e.T, must(interrupted.Wait(e.ctx)), "done")
-	})
+	isRepaired.Store(true)
+	e.workOnFlows(handler)
+	assertEqual(t, must(interrupted.Wait(e.ctx)), "done")
 }
 
 func TestCancel_SuspendedParent_CancelsItsChildren(t *testing.T) {
-	onEachCluster(t, func(e environment) {
-		e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-			return echo.Call(ctx, "child", "a", raftq.Queue("unserved"))
-		})
-
-		job := e.submitFlow("")
-		e.awaitStatus(job.ID, raftq.StatusBlocked)
-
-		assertIs(e.T, job.Cancel(e.ctx), nil)
-		assertEqual(e.T, e.awaitFailure(echo.Job(e.client, job.ID+1)).Status, raftq.StatusCanceled)
+	t.Parallel()
+	e := onNode(t)
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		return echo.Call(ctx, "child", "a", raftq.Queue("unserved"))
 	})
+
+	job := e.submitFlow("")
+	e.awaitStatus(job.ID, raftq.StatusBlocked)
+
+	assertIs(t, job.Cancel(e.ctx), nil)
+	assertEqual(t, e.awaitFailure(echo.Job(e.client, job.ID+1)).Status, raftq.StatusCanceled)
 }
 
 func TestReplay_StepsBeyondTheGrant_AreReadInPages(t *testing.T) {
@@ -349,7 +340,7 @@ func TestSuspend_Rejected_EndsTheAttemptAccordingToTheCode(t *testing.T) {
 		"queue_full": raftq.StatusDelayed, "busy": raftq.StatusDelayed, "forbidden": raftq.StatusBuried, "too_large": raftq.StatusBuried,
 	} {
 		t.Run(code, func(t *testing.T) {
-			e, _ := intercepted(t, func(r sentRequest) *http.Response {
+			e := intercepted(t, func(r sentRequest) *http.Response {
 				if !strings.Contains(r.body, `"do":"suspend"`) {
 					return nil
 				}
@@ -364,28 +355,10 @@ func TestSuspend_Rejected_EndsTheAttemptAccordingToTheCode(t *testing.T) {
 	}
 }
 
-func TestStep_ClusterWithoutWorkflows_FailsWithAHint(t *testing.T) {
-	var cluster *raftqtest.Cluster
-	var e environment
-	e, cluster = intercepted(t, func(r sentRequest) *http.Response {
-		if r.URL.Path != "/v1/claim" && r.URL.Path != "/v1/leases" {
-			return nil
-		}
-		assertEqual(t, strings.Contains(r.body, `"steps"`), false)
-
-		var fields map[string]json.RawMessage
-		assertIs(t, json.NewDecoder(must(cluster.Config().Transport.RoundTrip(r.Request)).Body).Decode(&fields), nil)
-		fields["capabilities"] = json.RawMessage(`{"offers": true}`)
-		return respond(http.StatusOK, string(must(json.Marshal(fields))))
-	})
-
-	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return "", waitFor(ctx, "a") })
-	assertContains(t, e.awaitFailure(e.submitFlow("")).Message, "feature level 12")
-}
-
 func TestAll_SubmitMiddleware_ChangesTheChildren(t *testing.T) {
-	cluster := raftqtest.New(t)
-	client := cluster.Client(func(next raftq.SubmitFunc) raftq.SubmitFunc {
+	t.Parallel()
+	e := onNode(t)
+	client := e.node.Client(func(next raftq.SubmitFunc) raftq.SubmitFunc {
 		return func(ctx context.Context, batch *raftq.Batch) ([]raftq.SubmitResult, error) {
 			batch.Jobs[0].Meta["trace"] = "t"
 			return next(ctx, batch)
@@ -394,10 +367,11 @@ func TestAll_SubmitMiddleware_ChangesTheChildren(t *testing.T) {
 	worker := raftq.NewWorker(client, raftq.WorkerConfig{})
 	flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) { return echo.Call(ctx, "child", "a") })
 
-	must(flow.Submit(context.Background(), client, "", raftq.Tenant("acme")))
-	cluster.Drain(worker)
+	echo.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		return fmt.Sprint(task.Meta["trace"], " ", task.Tenant), nil
+	})
+	e.run(worker)
 
-	child := raftqtest.Jobs(cluster, echo)[0]
-	assertEqual(t, child.Meta["trace"], "t")
-	assertEqual(t, child.Tenant, "acme")
+	job := must(flow.Submit(e.ctx, e.client, "", raftq.Tenant("acme")))
+	assertEqual(t, must(job.Wait(e.ctx)), "t acme")
 }

@@ -21,7 +21,7 @@ var mail = raftq.NewKind[string, string]("mail")
 
 type fixture struct {
 	t        *testing.T
-	cluster  *raftqtest.Cluster
+	node     *raftqtest.Node
 	client   *raftq.Client
 	provider trace.TracerProvider
 	recorder *tracetest.SpanRecorder
@@ -30,8 +30,8 @@ type fixture struct {
 func newFixture(t *testing.T) *fixture {
 	recorder := tracetest.NewSpanRecorder()
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(recorder))
-	cluster := raftqtest.New(t)
-	return &fixture{t, cluster, cluster.Client(otelraftq.SubmitMiddleware(provider)), provider, recorder}
+	node := raftqtest.StartNode(t)
+	return &fixture{t, node, node.Client(otelraftq.SubmitMiddleware(provider)), provider, recorder}
 }
 
 func (f *fixture) submit(ctx context.Context, client *raftq.Client, options ...raftq.Option) *raftq.Job[string] {
@@ -48,7 +48,11 @@ func (f *fixture) process(handler func(context.Context, *raftq.Task[string]) (st
 	worker := raftq.NewWorker(f.client, raftq.WorkerConfig{})
 	worker.Use(otelraftq.WorkerMiddleware(f.provider))
 	mail.Handle(worker, handler)
-	f.cluster.Drain(worker)
+	ctx, stop := context.WithCancel(context.Background())
+	defer stop()
+	go worker.Run(ctx)
+	f.node.WaitUntilIdle()
+
 	spans := f.recorder.Ended()
 	return spans[len(spans)-1]
 }
@@ -81,7 +85,7 @@ func TestProcess_TracedSubmission_ContinuesTraceAndBaggage(t *testing.T) {
 func TestProcess_TraceparentFromAnotherClient_BecomesParent(t *testing.T) {
 	f := newFixture(t)
 	const traceID, spanID = "0123456789abcdef0123456789abcdef", "0123456789abcdef"
-	f.submit(context.Background(), f.cluster.Client(), raftq.Meta("traceparent", "00-"+traceID+"-"+spanID+"-01"))
+	f.submit(context.Background(), f.node.Client(), raftq.Meta("traceparent", "00-"+traceID+"-"+spanID+"-01"))
 
 	parent := f.process(func(context.Context, *raftq.Task[string]) (string, error) { return "", nil }).Parent()
 

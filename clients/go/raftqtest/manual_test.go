@@ -38,18 +38,23 @@ func TestReminderFollowsTheTrial(t *testing.T) {
 	}
 }
 
-func TestReminderFollowsTheTrialInMemory(t *testing.T) {
+var Greet = raftq.NewKind[string, string]("greet")
+
+func TestGreetingRunsInline(t *testing.T) {
 	cluster := raftqtest.New(t)
-	if _, err := Remind.Submit(context.Background(), cluster.Client(), "ann"); err != nil {
+	worker := raftq.NewWorker(cluster.Client(), raftq.WorkerConfig{})
+	Greet.Handle(worker, func(_ context.Context, task *raftq.Task[string]) (string, error) {
+		return "Hello, " + task.Args, nil
+	})
+
+	job, err := Greet.Submit(context.Background(), cluster.Client(), "Go")
+	if err != nil || raftqtest.Jobs(cluster, Greet)[0].Args != "Go" {
 		t.Fatal(err)
 	}
 
-	worker := newWorker(cluster.Client())
-	cluster.Drain(worker)           // Runs every job that is due, and returns.
-	cluster.Advance(72 * time.Hour) // Makes delayed jobs, retries and sleeps due.
-	cluster.Drain(worker)
-	if jobs := raftqtest.Jobs(cluster, Remind); jobs[0].Args != "ann" || jobs[0].Status != raftq.StatusSuccess {
-		t.Fatalf("got %+v", jobs)
+	cluster.Drain(worker) // Runs the submitted jobs.
+	if result, err := job.Wait(context.Background()); result != "Hello, Go" {
+		t.Fatalf("got %q, %v", result, err)
 	}
 }
 

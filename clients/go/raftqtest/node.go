@@ -79,7 +79,7 @@ func (n *Node) Config() raftq.Config {
 // their leases. A sleep begins when its workflow reaches it, so call [Node.WaitUntilIdle] first.
 func (n *Node) Advance(duration time.Duration) {
 	n.t.Helper()
-	body := object{"advance_ms": duration.Milliseconds()}
+	body := map[string]int64{"advance_ms": duration.Milliseconds()}
 	if err := n.Client().Do(context.Background(), http.MethodPost, "/v1/test/clock", body, nil); err != nil {
 		n.t.Fatalf("raftqtest: cannot advance the clock: %v", err)
 	}
@@ -130,10 +130,8 @@ func (n *Node) start() error {
 	n.address = "http://" + api
 
 	data := filepath.Join(directory, "data")
-	command := exec.Command(cmp.Or(os.Getenv("RAFTQ_BIN"), "raftq"), "node", "--api", api, "--peer", peer, "--data-dir", data)
+	command := exec.Command(cmp.Or(os.Getenv("RAFTQ_BIN"), "raftq"), "node", "--test-clock", "--api", api, "--peer", peer, "--data-dir", data)
 	command.Env = slices.DeleteFunc(os.Environ(), func(entry string) bool { return strings.HasPrefix(entry, "RAFTQ_") })
-	// An older binary ignores the variable, but would reject the flag.
-	command.Env = append(command.Env, "RAFTQ_TEST_CLOCK=1")
 	command.Stdout, command.Stderr = log, log
 
 	running, err := n.run(command)

@@ -3,12 +3,10 @@ package raftqtest_test
 import (
 	"context"
 	"fmt"
-	"log/slog"
 	"os"
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"raftq.invalid/raftq"
 	"raftq.invalid/raftq/raftqtest"
@@ -59,25 +57,5 @@ func TestStartNode_UnusableBinary_ExplainsTheFailure(t *testing.T) {
 		if message := <-recorder.message; !strings.Contains(message, hint) {
 			t.Errorf("got %q, want %q", message, hint)
 		}
-	}
-}
-
-func TestSubmit_IgnoredOptions_WarnsOnceAboutEach(t *testing.T) {
-	var log strings.Builder
-	defer slog.SetDefault(slog.Default())
-	slog.SetDefault(slog.New(slog.NewTextHandler(&log, nil)))
-	client := raftqtest.New(t).Client()
-	options := []raftq.Option{
-		raftq.Retries(1), raftq.AtMostOnce(), raftq.OnFailure(raftq.FailureError), raftq.Lease(time.Second), raftq.Field("lost_limit", 1),
-	}
-
-	for range 2 {
-		if _, err := echo.Submit(context.Background(), client, "a", options...); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	if text := log.String(); strings.Count(text, "\n") != 2 || !strings.Contains(text, "lease_ms") || !strings.Contains(text, "lost_limit") {
-		t.Errorf("got %q", text)
 	}
 }

@@ -130,8 +130,6 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 		return object{}, d.client.RetryFrom(ctx, id, r.FromStep)
 	case "group_results":
 		return d.groupResults(ctx, r.Group)
-	case "simulate":
-		return simulate(ctx, job)
 	case "schedule":
 		return object{}, d.client.SetSchedule(ctx, raftq.Schedule{Name: r.Name, Cron: r.Cron, Job: job.toSpec()})
 	}
