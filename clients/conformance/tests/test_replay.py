@@ -1,12 +1,11 @@
-"""What a replay fetches and shows, and workflows that move between versions of the protocol."""
+"""What a replay fetches and shows, also for histories that earlier releases have stored."""
 
 import json
 
 import pytest
 
 from runner.markers import function_workers
-from runner.messages import Json, Request, Response
-from runner.proxy import Forward
+from runner.messages import Json, Request
 from runner.scenario import Scenario
 from runner.workflows import (
     DAY_MS,
@@ -32,18 +31,10 @@ def has_large_result(request: Request) -> bool:
     return LARGE_RESULT in json.dumps(histories)
 
 
-def hide_step_outcomes(_request: Request, forward: Forward) -> Response | None:
-    response = forward()
-    if response and "capabilities" in (body := response.json()):
-        body["capabilities"].pop("step_outcomes", None)
-        response.body = json.dumps(body).encode()
-    return response
-
-
 def suspend_as_released_worker(scenario: Scenario, job_id: int, outcomes: list[Json]) -> None:
-    """Records the outcomes and opens the wait `approval`, without any receipt."""
-    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True, "steps": True}
-    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
+    """Records the outcomes and opens the wait `approval`, without any receipt, as in a history that 0.13.0 has stored."""
+    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim | {"steps": True, "step_outcomes": True})["jobs"]
     calls = {"record": outcomes, "suspend": [{"name": "approval", "type": "signal", "signal": "approval"}]}
     for verb, steps in calls.items():
         item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps}
@@ -260,27 +251,6 @@ def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> 
     worker = scenario.worker()
     assert result_of(scenario, job_id) == [1, {"failed": "pay", "timed_out": False, "children": []}, True, 2]
     assert step_names(worker, job_id) == ["ship"]
-
-
-def test_worker_without_step_outcomes_resumes_workflow_and_rejects_new_option(scenario: Scenario) -> None:
-    job_id = enqueue(scenario, {"run": "charge", "result": 1}, {"wait": "approval"}, {"sleep": "nap", "ms": 1}, {"run": "ship"})
-    current = scenario.worker(driver=scenario.driver(scenario.cluster.addresses.values()))
-    wait_until_suspended_at(scenario, job_id, "approval")
-    current.send("stop")
-    current.assert_stops_cleanly()
-
-    scenario.proxy.intercept(bool, hide_step_outcomes)
-    send_signal(scenario, job_id, "approval")
-    older = scenario.worker()
-    result_of(scenario, job_id)
-    assert step_names(older, job_id) == ["ship"]
-    limited = enqueue(scenario, {"run": "card", "retries": 1}, retries=3)
-    job = scenario.finished_job(limited)
-    assert job["status"] == "buried"
-    assert job["attempts"] == 1
-    assert step_names(older, limited) == []
-    assert "13" in job["ops"][0]["history"][-1]["error"]
-    assert scenario.proxy.requests(lambda request: (request.claim or {}).get("step_outcomes")) == []
 
 
 @pytest.mark.only("python", "python-process", "typescript")

@@ -28,8 +28,7 @@ def test_worker_claims_only_its_kinds(scenario: Scenario) -> None:
     assert scenario.finished_job(known)["status"] == "success"
     assert scenario.job(foreign)["status"] == "queued"
     assert scenario.job(foreign)["attempts"] == 0
-    # A claim without any kind only asks for the capabilities.
-    assert all(set(request.claim["kinds"]) in (KINDS, set()) for request in scenario.proxy.requests() if request.claim)
+    assert all(set(request.claim["kinds"]) == KINDS for request in scenario.proxy.requests() if request.claim)
 
 
 @function_workers

@@ -69,7 +69,9 @@ def test_resubmit_edited_pipeline_runs_exactly_what_lies_downstream(terminal, ve
             # The last submission changes nothing.
             if version < 3:
                 payloads[choices.randrange(size // 2)] += f", edit {version}"
-            terminal.submit_as_planned(pipeline(terminal, graph, payloads), "--once", "--batch", str(choices.choice([3, 1000])))
+            terminal.submit_as_planned(
+                pipeline(terminal, graph, payloads), "--once", "--per-request", str(choices.choice([3, 1000]))
+            )
 
             after = evaluate(graph, payloads)
             downstream = {payload: result for payload, result in after.items() if before.get(payload) != result}

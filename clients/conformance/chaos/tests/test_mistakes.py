@@ -9,17 +9,15 @@ import pytest
 from chaos.promises import Promise
 
 SELECTING_COMMANDS = "list show why logs watch results failures wait cancel kill retry rerun hold unhold archive delete"
-SELECTIONS = [*SELECTING_COMMANDS.split(), "edit --retries 1", "priority --to high"]
+SELECTIONS = [*SELECTING_COMMANDS.split(), "edit --retries 1", "edit --priority high"]
 #: Commands that take a name, and their exit code without `--strict` if the name is unknown.
 NAMED_COMMANDS = {
     "wait -g {}": 0,
     "resume {}": 0,
     "stats -q {}": 0,
-    "limit {}": 0,
-    "limit {} --remove": 0,
     "limit show {}": 1,
     "limit delete {}": 1,
-    "groups {}": 1,
+    "group show {}": 1,
     "schedule show {}": 1,
     "schedule run {}": 1,
 }
@@ -76,7 +74,7 @@ def test_strict_command_fails_only_for_mistake_and_changes_nothing(node, run, na
         (f"{submit} --table - -g {name} --key id --prune", "submit", 2, "the table is empty"),
         (f"{submit} --table -", "submit", 0, "the table is empty"),
         (f"{submit} --expire 1m --delay 1h", "submit", 2, "invalid --expire"),
-        ("--strict policy --on-failure error", "admin", 2, "takes a shell command"),
+        ("--strict policy --on-failure-run finish", "admin", 2, "takes a shell command"),
         ("resume 4", "operate", 0, "raftq unhold 4"),
         (f"--strict pause {name} --for 1s", "operate", 0, ""),
         (f"queue set {name} --fair", "operate", 4, "admin"),

@@ -60,7 +60,7 @@ class Sheet:
         samples = self.choices.sample(list(rows), len(rows))
         notes = {"notes": self.notes} if self.notes else {}
         table = "\n".join(json.dumps({"sample": sample, "value": rows[sample], **notes}) for sample in samples)
-        flags = ["--group", self.terminal.name, "--batch", self.choices.choice(["1", "2", "1000"]), *options]
+        flags = ["--group", self.terminal.name, "--per-request", self.choices.choice(["1", "2", "1000"]), *options]
         command = ["sh", "row.sh", "{sample}", "{value}", self.version]
         ids = self.terminal.run("submit", *flags, "--table", "-", "--", *command, stdin=table)
         return dict(zip(samples, ids.splitlines(), strict=False))
