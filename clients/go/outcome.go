@@ -30,14 +30,14 @@ const (
 var (
 	// ErrJobCanceled means that a user canceled the job.
 	ErrJobCanceled = errors.New("raftq: the job was canceled")
-	// ErrJobTimedOut means that the job has exceeded its [TimeLimit]. It wraps [context.DeadlineExceeded]. If the handler
-	// then returns an error, the attempt fails with the reason "time".
+	// ErrJobTimedOut means that the job has exceeded its [TimeLimit]. It wraps [context.DeadlineExceeded]. The attempt fails
+	// with the reason "time", even if the handler returns a result.
 	ErrJobTimedOut = fmt.Errorf("raftq: the job exceeded its time limit: %w", context.DeadlineExceeded)
 	// ErrLeaseLost means that another worker might already run the job. A result still counts if the cluster has kept the
 	// lease, as it does during an outage.
 	ErrLeaseLost = errors.New("raftq: the job's lease was lost")
-	// ErrWorkerStopped means that the grace period of a shutdown has expired. If the handler then returns an error, the
-	// job is requeued without using a retry, unless it is [AtMostOnce].
+	// ErrWorkerStopped means that the grace period of a shutdown has expired. The job is requeued without using a retry,
+	// unless it is [AtMostOnce]. That also applies if the handler returns a result.
 	ErrWorkerStopped = errors.New("raftq: the worker is stopping")
 )
 
@@ -142,10 +142,22 @@ func runHandler(ctx context.Context, handler HandlerFunc, task *RawTask, outcome
 }
 
 func handlerOutcome(ctx context.Context, result any, err error) leaseCall {
+	if err == nil {
+		err = interruptionOf(ctx)
+	}
 	if err != nil && hasTimedOut(ctx) {
 		return timeoutCall(ctx, err)
 	}
 	return outcomeCall(ctx, result, err)
+}
+
+// interruptionOf returns the cause that invalidates a result, if any. Code that returns after a shutdown or a time limit might
+// have ignored the context's error, and skipped the rest of its work.
+func interruptionOf(ctx context.Context) error {
+	if hasTimedOut(ctx) || context.Cause(ctx) == ErrWorkerStopped {
+		return context.Cause(ctx)
+	}
+	return nil
 }
 
 // hasTimedOut also looks at the clock, because a library that copies the deadline can fail just before the context ends.

@@ -95,6 +95,10 @@ func (s *step) execute(ctx context.Context) {
 
 func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 	jobContext := s.call.run.jobContext
+	if err == nil {
+		err = interruptionOf(jobContext)
+	}
+
 	switch {
 	case s.timeLimit > 0 && time.Since(s.startedAt) >= s.timeLimit:
 		return s.timedOut()

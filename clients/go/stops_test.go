@@ -45,7 +45,7 @@ func TestWork_TimeLimitExpires_EndsContextAndUsesRetries(t *testing.T) {
 	options := []raftq.Option{
 		raftq.TimeLimit(100 * time.Millisecond), raftq.GracePeriod(time.Hour), raftq.Retries(1), raftq.Backoff(0, time.Millisecond),
 	}
-	for args, attempts := range map[string]int{"error": 2, "snooze": 2, "wrapped": 2, "permanent": 1} {
+	for args, attempts := range map[string]int{"error": 2, "snooze": 2, "wrapped": 2, "permanent": 1, "success": 2} {
 		job := e.submit(args, options...)
 		failure := e.awaitFailure(job)
 		info := must(job.Info(e.ctx))
@@ -54,8 +54,6 @@ func TestWork_TimeLimitExpires_EndsContextAndUsesRetries(t *testing.T) {
 			assertEqual(t, info.Attempts, attempts)
 		})
 	}
-
-	assertEqual(t, must(e.submit("success", options...).Wait(e.ctx)), "late")
 }
 
 func TestAdvance_PastTheTimeLimit_StopsTheRunningJob(t *testing.T) {
@@ -157,7 +155,8 @@ func TestWork_RenewalRejectedAfterGracePeriod_StillReportsTheOutcome(t *testing.
 		return "late", nil
 	})
 
-	assertEqual(t, must(e.submit("a", raftq.TimeLimit(time.Millisecond)).Wait(e.ctx)), "late")
+	job := e.submit("a", raftq.TimeLimit(time.Millisecond), raftq.Lease(time.Hour))
+	assertEqual(t, e.awaitFailure(job).Message, raftq.ErrJobTimedOut.Error())
 }
 
 func TestRun_JobGracePeriodExceedsStopTimeout_WaitsForTheHandler(t *testing.T) {
@@ -182,5 +181,44 @@ func TestRun_JobGracePeriodExceedsStopTimeout_WaitsForTheHandler(t *testing.T) {
 	})
 
 	assertIs(t, worker.Run(ctx), nil)
-	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusSuccess)
+	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusQueued)
+}
+
+func TestStep_ReturnsAfterShutdown_RunsAgain(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	started := make(chan struct{})
+	handler := func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		return raftq.Step(ctx, "send", func(ctx context.Context) (string, error) {
+			if task.Attempt > 1 {
+				return "complete", nil
+			}
+			close(started)
+			<-ctx.Done()
+			return "partial", nil
+		})
+	}
+	job := e.submitFlow("")
+	stop := e.workOnFlows(handler)
+	receive(t, started)
+
+	stop()
+	e.workOnFlows(handler)
+
+	assertEqual(t, must(job.Wait(e.ctx)), "complete")
+}
+
+func TestStep_ReturnsAfterTheJobsTimeLimit_IsNotRecorded(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		return raftq.Step(ctx, "send", func(ctx context.Context) (string, error) {
+			<-ctx.Done()
+			return "partial", nil
+		})
+	})
+
+	job := e.submitFlow("", raftq.TimeLimit(time.Second), raftq.GracePeriod(time.Hour))
+
+	assertEqual(t, e.awaitFailure(job).Reason, "time")
 }

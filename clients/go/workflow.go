@@ -12,8 +12,6 @@ import (
 // cleanupPeriod is how long a handler has to return after its run has ended, before its context ends too.
 const cleanupPeriod = 5 * time.Second
 
-const lateSuccessWarning = "raftq: the handler returned after a shutdown had interrupted it, so its work might be incomplete"
-
 var errHandlerReturned = errors.New("raftq: cannot run a step after the handler has returned; wait for its goroutines")
 
 // A workflow is the state of one attempt's steps. The mutex of the current run guards it.
@@ -104,9 +102,6 @@ func (a *attempt) runWorkflow(ctx context.Context, recordLease *lease) leaseCall
 	}
 
 	outcome := r.finalCall()
-	if outcome.Outcome == "success" && context.Cause(a.ctx) == ErrWorkerStopped {
-		a.task.Logf("%s", lateSuccessWarning)
-	}
 	if outcome.Outcome != "success" && outcome.Retryable == nil && !w.hasWithdrawnWaits {
 		a.session.histories.put(a.task.JobID, h)
 	}

@@ -1,7 +1,5 @@
 """Stopping a worker gracefully."""
 
-import pytest
-
 from runner.markers import command_worker, every_worker, function_workers
 from runner.messages import has_grant
 from runner.polling import let_time_pass
@@ -104,8 +102,7 @@ def test_stop_gives_interrupted_job_its_own_grace_period(scenario: Scenario) -> 
     scenario.release()
     worker.wait_for_event("ended", job=job_id)
     worker.assert_stops_cleanly()
-    # An interrupted command can exit with code 0 after saving its state, so that code doesn't mean success.
-    assert scenario.job(job_id)["status"] == ("queued" if scenario.client.name == "worker" else "success")
+    assert scenario.job(job_id)["status"] == "queued"
 
 
 @every_worker
@@ -143,18 +140,3 @@ def test_repeated_stops_under_load_fail_no_at_most_once_job_and_use_no_attempt(s
     jobs = scenario.jobs()
     assert {(job["status"], job["ops"][0]["attempts"]) for job in jobs} <= {("success", 1), ("queued", 0)}
     assert sorted(runs) == sorted(job["id"] for job in jobs if job["status"] == "success")
-
-
-@pytest.mark.only("typescript", "go", "rust")
-def test_return_after_interruption_succeeds_with_warning_in_log(scenario: Scenario) -> None:
-    job_id = scenario.enqueue("block", scenario.held_args() | {"async": True}, grace_s=LONG_GRACE_S)
-    held_job = scenario.enqueue_held()
-    worker = scenario.worker(slots=2, grace_ms=100)
-    worker.wait_for_events("started", 2)
-    worker.send("stop")
-    scenario.wait_for_job(held_job, "to be interrupted", lambda job: job["status"] == "queued")
-
-    scenario.release()
-    worker.assert_stops_cleanly()
-    assert scenario.job(job_id)["status"] == "success"
-    assert any("shutdown" in line for line in log_lines(scenario, job_id))

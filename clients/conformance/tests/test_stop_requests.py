@@ -94,20 +94,6 @@ def test_time_limit_signals_handler_and_uses_retry(scenario: Scenario) -> None:
     scenario.assert_interrupted(worker, job_id, "timeout")
 
 
-@timing_sensitive
-def test_success_after_time_limit_is_reported(scenario: Scenario) -> None:
-    def reports_timeout(request: Request) -> bool:
-        results = request.response.json()["results"] if request.lease_calls() and request.succeeded else []
-        return any(result.get("stop") == "timeout" for result in results)
-
-    job_id = scenario.enqueue_held("block", timeout_s=scenario.short_ms / 4000, grace_s=LONG_GRACE_S)
-    worker = scenario.worker()
-    until("the time limit", lambda: scenario.proxy.requests(reports_timeout) or scenario.job(job_id)["fail_reason"])
-    scenario.release()
-    assert scenario.finished_job(job_id)["status"] == "success"
-    assert worker.wait_for_event("started")["attempt"] == 1
-
-
 @every_worker
 @pytest.mark.parametrize("stop", ["timeout", "canceled"])
 @timing_sensitive
@@ -130,7 +116,7 @@ def test_handler_that_ignores_signal_ends_as_stopped_and_not_lost(scenario: Scen
 
 @pytest.mark.only("python", "typescript")
 @timing_sensitive
-def test_success_after_grace_period_delivers_its_values(scenario: Scenario) -> None:
+def test_return_after_grace_period_delivers_its_values(scenario: Scenario) -> None:
     def delay_values(request: Request, forward: Forward) -> Response | None:
         for call in request.lease_calls():
             if call["do"] == "touch":
@@ -147,5 +133,5 @@ def test_success_after_grace_period_delivers_its_values(scenario: Scenario) -> N
     job_id = scenario.enqueue("workflow", program, timeout_s=scenario.short_ms / 4000, grace_s=0.05)
     scenario.proxy.intercept(Request.lease_calls, delay_values)
     worker = scenario.worker()
-    assert scenario.finished_job(job_id)["status"] == "success"
+    assert scenario.finished_job(job_id)["fail_reason"] == "time"
     assert worker.ok("stream", job=job_id)["values"] == ["late"]

@@ -88,7 +88,7 @@ export interface JobOptions {
   rerunOnLoss?: boolean | undefined;
   /** Fails the job with `expired` if it still waits for an attempt this long after its submission. */
   expireMs?: number | undefined;
-  /** How long each attempt can run. The handler's signal then aborts, and a handler that throws fails with `time`. */
+  /** How long each attempt can run. The handler's signal then aborts, and the attempt fails with the reason `time`. */
   timeLimitMs?: number | undefined;
   /** How long the handler has to return after its signal aborts. Defaults to 5,000. */
   gracePeriodMs?: number | undefined;

@@ -244,7 +244,7 @@ test("cancel_running_job_aborts_its_signal", async (t) => {
   assert.equal(signal.reason.cause, "canceled");
 });
 
-test("exceed_time_limit_fails_the_attempt_unless_the_handler_returns", async (t) => {
+test("exceed_time_limit_fails_the_attempt_however_the_handler_ends", async (t) => {
   const { raftq, task, work } = setUp(t, { timeLimitMs: 1_000, retries: 2, backoff: { baseMs: 0, capMs: 0 } });
   const failures = [];
   const handler = async (_, { signal, attempt }) => {
@@ -254,11 +254,12 @@ test("exceed_time_limit_fails_the_attempt_unless_the_handler_returns", async (t)
   };
   work(handler, { onFailed: (error, _, facts) => failures.push([error.name, facts]) });
 
-  assert.equal(await (await raftq.submit(task, null, { gracePeriodMs: HOUR_MS })).result(), "timeout");
+  await assert.rejects((await raftq.submit(task, null, { gracePeriodMs: HOUR_MS })).result(), { reason: "time" });
   const facts = { reason: "time", isFinal: false };
   assert.deepEqual(failures, [
     ["AbortError", facts],
     ["Snooze", facts],
+    ["AbortError", { ...facts, isFinal: true }],
   ]);
 
   await assert.rejects((await raftq.submit(task, null, { retries: 0 })).result(), { reason: "time" });
@@ -281,7 +282,7 @@ test("stop_worker_waits_for_the_grace_period_of_the_job", async (t) => {
     started = true;
     await aborted(signal);
     // The cleanup outlasts `abortTimeoutMs`.
-    return sleep(20, signal.reason.cause);
+    await sleep(20);
   };
   const worker = work(handler, { graceMs: 0, abortTimeoutMs: 0 });
 
@@ -289,7 +290,7 @@ test("stop_worker_waits_for_the_grace_period_of_the_job", async (t) => {
   await until(() => started);
 
   await worker.stop();
-  assert.equal((await job.info()).result, "shutdown");
+  assert.equal((await job.info()).status, "queued");
 });
 
 test("stop_worker_fails_only_the_at_most_once_job_that_it_interrupts", async (t) => {

@@ -24,6 +24,7 @@ import { runAs, scope } from "../scope.js";
 import type { ActiveJob, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
 import {
   type AbortCause,
+  invalidatesResult,
   JobAbortedError,
   PermanentError,
   reasonOf,
@@ -37,8 +38,6 @@ import { describeError, summarizeError, truncate } from "./text.js";
 
 const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024, value: 64 * 1024 };
 const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
-const LATE_SUCCESS_LINE =
-  "raftq: the handler returned after a shutdown had interrupted it, so its work might be incomplete";
 /** The reasons that a worker can report without making the cluster requeue the job. */
 const REASONS_KEPT_BY_FINAL_RUN = ["time", "pending_work"];
 /** Another worker can claim a resumed job, which then stays in the set. */
@@ -233,12 +232,10 @@ export class Attempt implements ActiveJob {
       });
 
       this.#emitted?.flush();
-      const wasInterrupted = this.#isInterruptedByShutdown;
       if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
       const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
 
       const hasSucceeded = outcome.type === "success" || outcome.type === "continuation";
-      if (hasSucceeded && wasInterrupted) this.#send({ type: "log", slot: this.#slot, text: LATE_SUCCESS_LINE });
       const mightRunAgain = outcome.type === "failure" ? !this.isFinalFailure(outcome) : !hasSucceeded;
       if (this.#history && mightRunAgain) this.#session.histories.put(this.id, this.#history);
       return outcome;
@@ -247,10 +244,6 @@ export class Attempt implements ActiveJob {
     } finally {
       this.#finished = true;
     }
-  }
-
-  get #isInterruptedByShutdown(): boolean {
-    return this.#abortReason?.cause === "shutdown";
   }
 
   /** Whether the caller is code outside steps that runs only because a step has ended the run. */
@@ -346,7 +339,9 @@ export class Attempt implements ActiveJob {
     try {
       const run = (): Promise<unknown> =>
         runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
-      return this.#toSuccess(await scope.run({ jobId: this.id, owner: undefined }, run));
+      const result = await scope.run({ jobId: this.id, owner: undefined }, run);
+      this.#session.receivePending();
+      return invalidatesResult(this.#abortReason) ? this.#toFailure(this.#abortReason) : this.#toSuccess(result);
     } catch (error) {
       // The handler might have blocked the event loop past its time limit.
       this.#session.receivePending();

@@ -111,6 +111,11 @@ export class StepTimeoutError extends Error {
   }
 }
 
+/** Code that returns after a shutdown or a time limit might have caught the abort, and skipped the rest of its work. */
+export function invalidatesResult(abort: JobAbortedError | undefined): boolean {
+  return abort?.cause === "shutdown" || abort?.cause === "timeout";
+}
+
 /** Returns the reason with which a thrown value fails its step or attempt. */
 export function reasonOf(thrown: unknown): string {
   if (thrown instanceof StepTimeoutError) return "time";

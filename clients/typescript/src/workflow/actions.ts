@@ -2,7 +2,7 @@
 
 import { messageOf } from "../errors.js";
 import { monotonicNow } from "../timers.js";
-import { type JobAbortedError, PermanentError, Snooze } from "../worker/outcomes.js";
+import { invalidatesResult, type JobAbortedError, PermanentError, Snooze } from "../worker/outcomes.js";
 import { describeError } from "../worker/text.js";
 import type { ActionEnd, StepAction } from "./action.js";
 import { type EncodedStep, encodeFailure, encodeSuccess, failureOf } from "./encode.js";
@@ -157,9 +157,11 @@ export class StepActions {
 
   /** An action that ends the attempt stays in `#started`, so that the cluster applies its retries. */
   #onEnded(action: StepAction, end: ActionEnd): void {
+    const abortReason = this.host.abortReason();
+    if (invalidatesResult(abortReason)) return this.listener.onInterrupted(abortReason);
+
     if ("error" in end) {
       // Libraries wrap an abort in their own errors, so any error after an abort is attributed to the abort.
-      const abortReason = this.host.abortReason();
       if (abortReason || end.error instanceof Snooze || end.error instanceof RunEndedError) {
         return this.listener.onInterrupted(abortReason ?? end.error);
       }

@@ -12,7 +12,7 @@ import { monotonicNow } from "../timers.js";
 import { invalid } from "../validate.js";
 import { errorFromWire, type StepType, type WireError, type WireReceipt, type WireStepPage } from "../wire.js";
 import type { StepOptions, WaitForOptions, WaitOptions } from "../worker/handler.js";
-import { type JobAbortedError, PermanentError } from "../worker/outcomes.js";
+import { invalidatesResult, type JobAbortedError, PermanentError } from "../worker/outcomes.js";
 import { StepAction } from "./action.js";
 import { StepActions } from "./actions.js";
 import { findObstacle, warnOfOpenChildren, withoutDefaults } from "./continuation.js";
@@ -173,8 +173,11 @@ export class WorkflowRun {
   continueAs(request: JobRequest): Promise<unknown> {
     const obstacle = findObstacle(this.currentAction, this.#receipts);
     return outsideHandler(() => {
+      const abortReason = this.host.abortReason();
       if (this.#hasEnded) {
         this.suspension.onLateProgress();
+      } else if (invalidatesResult(abortReason)) {
+        this.#interrupt({ cause: abortReason });
       } else if (obstacle) {
         this.#receipts.returnReplacedSignals();
         this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${obstacle}`) });
