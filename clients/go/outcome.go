@@ -188,7 +188,7 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 
 	switch {
 	case err == nil:
-		encoded, err := encodeJSON(result)
+		encoded, err := encodeValue(result)
 		if err != nil {
 			return permanentFailureCall(fmt.Errorf("cannot encode the result: %w", err))
 		}

@@ -34,8 +34,11 @@ type signalResponse struct {
 // SendSignal sends a signal to a job, or to the successor that has its mailbox. A finished job without a successor rejects a
 // new signal with [ErrFinished]. A failed job stores the signal for its retry, and the client logs a warning.
 func (c *Client) SendSignal(ctx context.Context, id int64, signal Signal) error {
-	signal.Key = cmp.Or(signal.Key, randomHex(16))
-	_, err := c.postSignal(ctx, fmt.Sprintf("/v1/jobs/%d/signals", id), signal)
+	signal, err := signal.prepare()
+	if err != nil {
+		return err
+	}
+	_, err = c.postSignal(ctx, fmt.Sprintf("/v1/jobs/%d/signals", id), signal)
 	return err
 }
 
@@ -48,14 +51,18 @@ func (j *Job[R]) SendSignal(ctx context.Context, signal Signal) error {
 // and signals it in one step, or returns [ErrNotFound] if job is nil. The result tells which job received the signal,
 // whether it existed, and its state.
 func (c *Client) SignalUnique(ctx context.Context, unique string, signal Signal, job *Spec) (SubmitResult, error) {
+	signal, err := signal.prepare()
+	if err != nil {
+		return SubmitResult{}, err
+	}
+
 	body := uniqueSignal{Signal: signal, Unique: unique}
-	body.Key = cmp.Or(body.Key, randomHex(16))
 	if job == nil {
 		return c.sendUniqueSignal(ctx, body)
 	}
 
 	var result SubmitResult
-	_, err := c.runMiddleware(ctx, Batch{Jobs: []Spec{*job}}, func(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
+	_, err = c.runMiddleware(ctx, Batch{Jobs: []Spec{*job}}, func(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
 		if len(batch.Jobs) != 1 {
 			return nil, newError(ErrInvalid, "cannot submit the job of a signal: middleware changed the number of jobs")
 		}
@@ -70,6 +77,15 @@ func (c *Client) SignalUnique(ctx context.Context, unique string, signal Signal,
 		return []SubmitResult{result}, nil
 	})
 	return result, err
+}
+
+// prepare returns the signal with a key and an encoded value.
+func (s Signal) prepare() (Signal, error) {
+	value, err := encodeValue(s.Value)
+	if err != nil {
+		return s, newError(ErrInvalid, "cannot encode the value of signal %q: %w", s.Name, err)
+	}
+	return Signal{Name: s.Name, Value: value, Key: cmp.Or(s.Key, randomHex(16))}, nil
 }
 
 func (c *Client) sendUniqueSignal(ctx context.Context, body uniqueSignal) (SubmitResult, error) {

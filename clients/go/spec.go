@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -137,6 +138,15 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 	}
 
 	maps.Copy(fields, s.Fields)
+	for _, name := range []string{"args", "meta"} {
+		if value, found := fields[name]; found {
+			encoded, err := encodeValue(value)
+			if err != nil {
+				return nil, fmt.Errorf("%s: %w", name, err)
+			}
+			fields[name] = encoded
+		}
+	}
 	return encodeJSON(fields)
 }
 

@@ -181,7 +181,7 @@ func (u taskUpdates) isEmpty() bool {
 }
 
 func encodeUpdate(name string, value any, limit int) (json.RawMessage, error) {
-	encoded, err := encodeJSON(value)
+	encoded, err := encodeValue(value)
 	if err != nil {
 		return nil, newError(ErrInvalid, "cannot encode the %s: %w", name, err)
 	}

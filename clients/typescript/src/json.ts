@@ -6,6 +6,7 @@
  */
 
 import { randomUUID } from "node:crypto";
+import { types } from "node:util";
 import { messageOf } from "./errors.js";
 import { invalid } from "./validate.js";
 
@@ -22,8 +23,7 @@ const INTEGER = /^-?\d+$/;
 /** Encodes `value`, and throws an `invalid` error that names `field` if JSON would lose data. */
 export function encodeJson(value: unknown, field: string): string {
   try {
-    const text = JSON.stringify(value ?? null, replaceValue) as string | undefined;
-    if (text === undefined) throw new TypeError(`JSON cannot represent a ${typeof value}`);
+    const text = JSON.stringify(value ?? null, replaceValue);
     return text.includes(MARKER) ? text.replace(MARKED_NUMBER, "$1") : text;
   } catch (error) {
     throw invalid(field, `${messageOf(error)}; use plain objects, arrays, strings and finite numbers`, error);
@@ -55,23 +55,38 @@ export function decodeJson(text: string): unknown {
 }
 
 /** Unlike `structuredClone`, creates the objects in the caller's realm, where Jest's strict comparisons expect them. */
-export function copyJson<Value>(value: Value): Value {
-  return decodeJson(encodeJson(value, "value")) as Value;
+export function copyJson<Value>(value: Value, field = "value"): Value {
+  return decodeJson(encodeJson(value, field)) as Value;
 }
 
 export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
-function replaceValue(_key: string, value: unknown): unknown {
+/** `value` is the result of `toJSON` if the member has that method, so the member itself is read from `this`. */
+function replaceValue(this: Record<string, unknown>, key: string, value: unknown): unknown {
   if (typeof value === "bigint") return MARKER + value.toString();
   if (typeof value === "number") {
     if (!Number.isFinite(value)) throw new TypeError(`JSON cannot represent ${value}`);
     // The exponent keeps a large `number` from being decoded as a `bigint`.
     if (Math.abs(value) > Number.MAX_SAFE_INTEGER) return MARKER + value.toExponential();
   }
-  if (value instanceof Map || value instanceof Set || value instanceof Promise) {
-    throw new TypeError(`JSON cannot represent a ${value.constructor.name}`);
-  }
+  if (typeof value === "string" || typeof value === "number" || typeof value === "boolean") return value;
+
+  const loss = findLoss(this, key, value);
+  if (loss) throw new TypeError(`JSON cannot represent ${loss}${key ? ` at "${key}"` : ""}`);
   return value;
+}
+
+/** Names a member that `JSON.stringify` would drop or change without an error. */
+function findLoss(holder: Record<string, unknown>, key: string, value: unknown): string | undefined {
+  if (value === undefined) return key in holder ? undefined : "a hole in an array";
+  if (value === null) return types.isDate(holder[key]) ? "an invalid Date" : undefined;
+  if (typeof value !== "object") return `a ${typeof value}`;
+  if (Array.isArray(value)) return undefined;
+  if ((value as { type?: unknown }).type === "Buffer" && types.isUint8Array(holder[key])) return "a Buffer";
+
+  // Unlike `instanceof`, the tag covers every built-in class with hidden contents, also in Jest's sandbox.
+  const tag = Object.prototype.toString.call(value);
+  return tag === "[object Object]" ? undefined : `an instance of ${tag.slice("[object ".length, -1)}`;
 }

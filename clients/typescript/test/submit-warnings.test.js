@@ -3,7 +3,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { defineJob } from "raftq";
-import { z } from "zod";
 import { Api } from "../dist/api.js";
 import { createDraft, encodeDraft } from "../dist/submit/draft.js";
 import { Submitter } from "../dist/submit/submitter.js";
@@ -12,8 +11,6 @@ const HOUR_MS = 3_600_000;
 
 /** @type {Record<string, [Parameters<typeof defineJob>[1], string[]]>} */
 const CASES = {
-  submit_date_that_the_worker_cannot_parse_warns: [{ schema: z.date() }, ["payload_changed"]],
-  submit_date_that_the_schema_restores_does_not_warn: [{ schema: z.coerce.date() }, []],
   submit_base_above_the_default_cap_warns: [{ backoff: { baseMs: 6 * HOUR_MS } }, ["backoff_above_cap"]],
   submit_cap_below_the_default_base_warns: [{ backoff: { capMs: 1_000 } }, ["backoff_above_cap"]],
   submit_base_equal_to_the_cap_does_not_warn: [{ backoff: { baseMs: HOUR_MS, capMs: HOUR_MS } }, []],

@@ -1,11 +1,15 @@
 /** Takes job requests through validation and middleware to the cluster. */
 
+import { isDeepStrictEqual } from "node:util";
 import type { Api } from "../api.js";
-import { type JobRequest, parsePayload, type PayloadSchema } from "../definition.js";
+import { type JobRequest, parsePayload } from "../definition.js";
+import { messageOf } from "../errors.js";
 import { Job } from "../job.js";
+import { copyJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { runningJobId } from "../running-job.js";
 import { Call } from "../transport/call.js";
+import { invalid } from "../validate.js";
 import { errorFromWire, type SubmitResult, type Submitted } from "../wire.js";
 import { SubmitBatchers } from "./batcher.js";
 import {
@@ -66,7 +70,7 @@ export class Submitter {
         try {
           item.draft = this.#createDraft(item.request);
           const { schema } = item.request.definition;
-          if (schema) await this.#checkPayload(item.draft, schema);
+          if (schema) await parsePayload(schema, item.draft.payload);
         } catch (reason) {
           if (settings.atomic) throw reason;
           item.outcome = { status: "rejected", reason };
@@ -94,7 +98,7 @@ export class Submitter {
     const jobs = requests.map((request) => this.#createDraft(request));
     for (const [index, draft] of jobs.entries()) {
       const schema = requests[index]?.definition.schema;
-      if (schema) await this.#checkPayload(draft, schema);
+      if (schema) await parsePayload(schema, draft.payload);
     }
 
     const positions = new Map(requests.map((request, position) => [request, position]));
@@ -103,7 +107,10 @@ export class Submitter {
         const offset = (positions.get(request) ?? index) - index;
         return offset < 0 ? offset : undefined;
       });
-    return this.#intercept({ operation: "batch", jobs }, () => Promise.resolve(jobs.map(encode)));
+    return this.#intercept({ operation: "batch", jobs }, async () => {
+      for (const [index, draft] of jobs.entries()) await checkDecodedPayload(draft, requests[index]);
+      return jobs.map(encode);
+    });
   }
 
   #prepareOne<T>(
@@ -114,10 +121,13 @@ export class Submitter {
     return this.api.track(async () => {
       const draft = this.#createDraft(request);
       const { schema } = request.definition;
-      if (schema) await this.#checkPayload(draft, schema);
+      if (schema) await parsePayload(schema, draft.payload);
+      const checkAndSend = schema
+        ? () => checkDecodedPayload(draft, request).then(() => send(draft))
+        : () => send(draft);
       // Each promise costs several calls of the async hooks once the process runs a worker or a tracer.
-      if (this.middleware.length === 0) return await send(draft);
-      return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, () => send(draft));
+      if (this.middleware.length === 0) return await checkAndSend();
+      return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, checkAndSend);
     });
   }
 
@@ -126,11 +136,6 @@ export class Submitter {
     this.#warnings.checkBackoff(draft);
     if (request.options.limits) this.#warnings.checkLimits(draft, request.definition.defaults.limits);
     return draft;
-  }
-
-  async #checkPayload(draft: JobDraft, schema: PayloadSchema<unknown, unknown>): Promise<void> {
-    await parsePayload(schema, draft.payload);
-    await this.#warnings.checkDecodedPayload(draft, schema);
   }
 
   #intercept<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
@@ -150,6 +155,7 @@ export class Submitter {
     for (const item of items) {
       if (!item.draft || item.outcome) continue;
       try {
+        if (item.request.definition.schema) await checkDecodedPayload(item.draft, item.request);
         specs.push(encodeDraft(item.draft, offsetOf));
         positions.set(item.request, sent.length);
         sent.push(item);
@@ -184,6 +190,19 @@ export class Submitter {
       ? { status: "fulfilled", value: this.#toJob(result, draft) }
       : { status: "rejected", reason: errorFromWire(result.error) };
   }
+}
+
+/** Throws if the schema would reject the payload as the worker decodes it. A payload that middleware has replaced is exempt. */
+async function checkDecodedPayload({ payload }: JobDraft, request: JobRequest | undefined): Promise<void> {
+  const schema = request?.definition.schema;
+  if (!schema || payload !== request.payload) return;
+
+  const decoded = copyJson(payload, "payload");
+  if (isDeepStrictEqual(decoded, payload)) return;
+  await parsePayload(schema, decoded).catch((error: unknown) => {
+    const problem = `it does not match its schema after conversion to JSON (${messageOf(error)})`;
+    throw invalid("payload", `${problem}; use a schema that converts the value, such as z.coerce.date()`, error);
+  });
 }
 
 /** Throws the error of the job that caused an atomic batch to be rejected. The other jobs only report `aborted`. */

@@ -1,9 +1,5 @@
 /** Warns about submissions that succeed, but will not do what they appear to do. */
 
-import { isDeepStrictEqual } from "node:util";
-import { parsePayload, type PayloadSchema } from "../definition.js";
-import { messageOf } from "../errors.js";
-import { copyJson } from "../json.js";
 import type { LimitDifference } from "../schemas.js";
 import type { JobDraft } from "./draft.js";
 
@@ -30,21 +26,6 @@ export class SubmitWarnings {
     if (names.length === 0 || limitNames(declared).every((name) => names.includes(name))) return;
     const problem = `drops a limit of '${kind}', because its limits replace ${JSON.stringify(declared)}`;
     this.#emit("limit_dropped", kind, `a submission ${problem}; repeat those entries in the list to keep them`);
-  }
-
-  /** This is no error, because middleware can encode the payload, and the worker can have another schema. */
-  async checkDecodedPayload({ kind, payload }: JobDraft, schema: PayloadSchema<unknown, unknown>): Promise<void> {
-    try {
-      const decoded = copyJson(payload);
-      if (!isDeepStrictEqual(decoded, payload)) await parsePayload(schema, decoded);
-    } catch (error) {
-      const problem = `does not match its schema after conversion to JSON (${messageOf(error)})`;
-      this.#emit(
-        "payload_changed",
-        kind,
-        `the payload of '${kind}' ${problem}; for a Date, use a schema that converts a string`,
-      );
-    }
   }
 
   /** This warning is repeated, because each retry can repeat an effect. */
