@@ -41,7 +41,7 @@ export interface JobInfo<Result = unknown> {
   state: JobState;
   status: JobStatus;
   /** One short line, such as `mail(to="ann")`. */
-  title: string;
+  title: string | null;
   /** The job's position and parameters in a sweep. */
   index: number | bigint | null;
   params: unknown;
