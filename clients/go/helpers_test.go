@@ -151,9 +151,13 @@ func scripted(t *testing.T, intercept interceptor) environment {
 	return newEnvironment(t, config)
 }
 
-// forward sends a request to the node, past any interceptor.
+// forward sends a request to the node, past any interceptor. It returns nil if the request's context has ended.
 func (e environment) forward(r *http.Request) *http.Response {
-	return must(e.node.Config().Transport.RoundTrip(r))
+	response, err := e.node.Config().Transport.RoundTrip(r)
+	if r.Context().Err() != nil {
+		return nil
+	}
+	return must(response, err)
 }
 
 // jobs lists the node's jobs of one kind in the order of submission, past any interceptor.

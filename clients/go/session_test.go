@@ -3,6 +3,7 @@ package raftq_test
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -121,18 +122,36 @@ func TestWork_LeaseRevoked_SignalsHandlerAndDiscardsOutcome(t *testing.T) {
 	assertEqual(t, must(job.Info(e.ctx)).Status, raftq.StatusRunning)
 }
 
+// withShortLeases is like intercepted, but the worker takes a lease of an hour for one of 300 ms. So the lease runs out only
+// for the worker, as during an outage.
+func withShortLeases(t *testing.T, intercept interceptor) (e environment) {
+	e = intercepted(t, func(r sentRequest) *http.Response {
+		if response := intercept(r); response != nil {
+			return response
+		}
+		response := e.forward(r.Request)
+		if response == nil {
+			return nil
+		}
+		defer response.Body.Close()
+		body, _ := io.ReadAll(response.Body) // The client retries after an incomplete body.
+		return respond(response.StatusCode, strings.ReplaceAll(string(body), `"lease_ms":3600000`, `"lease_ms":300`))
+	})
+	return e
+}
+
 func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *testing.T) {
 	for name, lines := range map[string][]string{"plain renewal": {"after"}, "renewal with updates": {"before", "after"}} {
 		t.Run(name, func(t *testing.T) {
 			var outage atomic.Bool
-			e := intercepted(t, func(r sentRequest) *http.Response {
+			e := withShortLeases(t, func(r sentRequest) *http.Response {
 				if outage.Load() && r.URL.Path == "/v1/leases" {
 					return reject("no_space")
 				}
 				return nil
 			})
 
-			job := e.submit("a", raftq.Lease(300*time.Millisecond))
+			job := e.submit("a", raftq.Lease(time.Hour))
 			e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 				outage.Store(true)
 				if len(lines) > 1 {
@@ -158,7 +177,7 @@ func TestWork_OutageOutlastsLease_SignalsHandlerAndDeliversUpdatesAndResult(t *t
 func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
 	var outage atomic.Bool
 	var releases atomic.Int32
-	e := intercepted(t, func(r sentRequest) *http.Response {
+	e := withShortLeases(t, func(r sentRequest) *http.Response {
 		if outage.Load() && r.URL.Path == "/v1/leases" {
 			return reject("no_space")
 		}
@@ -168,7 +187,7 @@ func TestWork_OutageInterruptsHandler_ReleasesTheJob(t *testing.T) {
 		return nil
 	})
 
-	job := e.submit("a", raftq.Lease(300*time.Millisecond))
+	job := e.submit("a", raftq.Lease(time.Hour))
 	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 		if task.Attempt > 1 {
 			return "rerun", nil

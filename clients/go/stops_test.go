@@ -4,8 +4,11 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
+	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -101,10 +104,34 @@ func TestWork_CanceledWithLongLeaseAndNoFreeSlot_EndsContextWithCause(t *testing
 }
 
 func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
-	listApplied := make(chan struct{}, 1)
+	var e environment
 	var polls atomic.Int32
-	e := intercepted(t, func(r sentRequest) *http.Response {
-		if !isStopsPoll(r) {
+	var firstLease, secondLease atomic.Int64
+	isGranted, isApplied := make(chan struct{}), make(chan struct{})
+	markApplied := sync.OnceFunc(func() { close(isApplied) })
+
+	// The grant of the second job reaches the worker only after the list that cancels it.
+	holdGrant := func(r sentRequest) *http.Response {
+		response := e.forward(r.Request)
+		if response == nil {
+			return nil
+		}
+		defer response.Body.Close()
+		body := must(io.ReadAll(response.Body))
+		var claimed struct{ Jobs []struct{ Lease int64 } }
+		assertIs(t, json.Unmarshal(body, &claimed), nil)
+		if len(claimed.Jobs) > 0 {
+			secondLease.Store(claimed.Jobs[0].Lease)
+			close(isGranted)
+			receive(t, isApplied)
+		}
+		return respond(response.StatusCode, string(body))
+	}
+	e = intercepted(t, func(r sentRequest) *http.Response {
+		switch {
+		case strings.Contains(r.body, `"start_rerunnable"`) && secondLease.Load() == 0:
+			return holdGrant(r)
+		case !isStopsPoll(r):
 			return nil
 		}
 
@@ -112,13 +139,14 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 		case 1:
 			return reject("forbidden")
 		case 2:
-			return respond(http.StatusOK, `{"version": 18446744073709551615, "stops": [
-				{"job": 1, "lease": 1, "stop": "future"}, {"job": 1, "lease": 99, "stop": "canceled"},
-				{"job": 2, "lease": 2, "stop": "canceled"}]}`)
+			receive(t, isGranted)
+			return respond(http.StatusOK, fmt.Sprintf(`{"version": 18446744073709551615, "stops": [
+				{"job": 1, "lease": %d, "stop": "future"}, {"job": 1, "lease": 1000000, "stop": "canceled"},
+				{"job": 2, "lease": %d, "stop": "canceled"}]}`, firstLease.Load(), secondLease.Load()))
 		}
 
 		assertEqual(t, r.URL.Query().Get("since"), "18446744073709551615")
-		raftq.Notify(listApplied)
+		markApplied()
 		<-r.Context().Done()
 		return nil
 	})
@@ -127,18 +155,18 @@ func TestWork_StopRequestsBeforeGrants_ApplyOnlyToTheirLeases(t *testing.T) {
 	first := e.submit("first")
 	e.work(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
 		if task.Args == "first" {
+			firstLease.Store(task.Lease)
+			e.submit("second")
 			<-secondRan
 			return "undisturbed", ctx.Err()
 		}
 		// The node knows of no cancellation, so it grants the released job again.
-		assertEqual(t, task.Lease, int64(3))
+		assertEqual(t, task.Lease > secondLease.Load(), true)
 		assertEqual(t, task.Attempt, 1)
 		close(secondRan)
 		return "", nil
 	})
 
-	receive(t, listApplied)
-	e.submit("second")
 	assertEqual(t, must(first.Wait(e.ctx)), "undisturbed")
 }
 
