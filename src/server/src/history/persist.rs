@@ -9,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use raftq_common::small_file;
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +53,9 @@ impl HistoryFile {
 
     pub fn write(&self, data: &Path) {
         let path = data.join(FILE);
-        let written = serde_json::to_vec(self).map_err(io::Error::from).and_then(|bytes| replace_file(&path, &bytes));
+        let written = serde_json::to_vec(self)
+            .map_err(io::Error::from)
+            .and_then(|bytes| small_file::replace(&path, bytes, small_file::PRIVATE_MODE));
         if let Err(error) = written {
             tracing::debug!(path = %path.display(), %error, "cannot write the chart history");
         }
@@ -68,10 +71,4 @@ pub fn delete_history(data: &Path) {
             tracing::warn!(path = %path.display(), %error, "cannot remove the chart history of the previous cluster");
         }
     }
-}
-
-pub fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
-    let incoming = path.with_extension("new");
-    fs::write(&incoming, bytes)?;
-    fs::rename(&incoming, path)
 }

@@ -203,9 +203,6 @@ impl HttpState {
         if context.min_index.as_ref().is_some_and(|index| index.cluster != self.cluster_id()) {
             return Err(ApiError::new(ErrorCode::Gone, "raftq-min-index is of another cluster; ask without it"));
         }
-        if self.must_wait_for_level(context) {
-            Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
-        }
 
         if caller.is_administrator() {
             return Ok(Principal::AdminSocket);
@@ -225,12 +222,6 @@ impl HttpState {
             // Boxed, because few requests wait here.
             None => Box::pin(self.admit_after_sync(context, caller, permission)).await,
         }
-    }
-
-    /// Returns whether the request is a write to a new cluster that has not chosen its feature level. Handlers build
-    /// their commands for the active level, so they must not run yet.
-    fn must_wait_for_level(&self, context: &RequestOptions) -> bool {
-        !context.method().is_safe() && self.node.is_choosing_initial_level()
     }
 
     /// Admits a request without waiting. Returns `None` if this node does not know the token, which may have just been

@@ -67,7 +67,12 @@ impl ServerError {
             Self::LocalUsers(LocalUsersError::UnknownGroup(_)) => 1,
             Self::LocalUsers(LocalUsersError::Unsupported(_)) => 2,
             Self::Open(OpenError::Storage(error)) => storage_exit_code(error),
-            Self::Open(OpenError::Removed { .. } | OpenError::Superseded { .. } | OpenError::Timers(_)) => 2,
+            Self::Open(
+                OpenError::Removed { .. }
+                | OpenError::Superseded { .. }
+                | OpenError::Timers(_)
+                | OpenError::PinTooLow { .. },
+            ) => 2,
             Self::Stopped(
                 FatalError::ClusterMismatch { .. }
                 | FatalError::Superseded { .. }

@@ -85,7 +85,7 @@ fn node_state(node: &Node, config: &Config) -> NodeState {
     let (has_settings, is_paused) =
         node.with_state(|reading| (has_initial_settings(&**reading.rows()), reading.state().is_paused_all()));
     let is_current = if leader.id == node.id() { node.has_taken_over() } else { status.applied >= status.committed };
-    if has_settings && is_current {
+    if has_settings && is_current && node.is_serving() {
         NodeState::Ready { members, leader: leader.id, is_paused }
     } else {
         NodeState::Starting

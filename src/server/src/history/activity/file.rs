@@ -1,9 +1,10 @@
 //! The file that preserves the activity across restarts.
 //!
-//! Nothing else depends on the file, so it is not synced. A checksum detects a partial write.
+//! Nothing else depends on the file, so it is ignored if its checksum is wrong.
 
 use std::{fs, io, path::Path};
 
+use raftq_common::small_file;
 use raftq_types::codec::{self, Format};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;
@@ -12,7 +13,6 @@ use super::{
     intervals::Intervals,
     recent::{RecentAttempts, RecentAttemptsV1},
 };
-use crate::history::persist::replace_file;
 
 pub const FILE: &str = "activity.bin";
 /// The file's first byte. Increase it when the layout changes.
@@ -45,7 +45,7 @@ impl ActivityFile {
     pub fn write(&self, data_dir: &Path) -> io::Result<usize> {
         let body = codec::encode(Format::META, self);
         let bytes = [&[VERSION][..], &xxh3_64(&body).to_le_bytes(), &body].concat();
-        replace_file(&data_dir.join(FILE), &bytes).map(|()| bytes.len())
+        small_file::replace(&data_dir.join(FILE), &bytes, small_file::PRIVATE_MODE).map(|()| bytes.len())
     }
 
     fn decode(bytes: &[u8]) -> io::Result<Self> {

@@ -26,7 +26,15 @@ impl ApiRequest {
         index: u64,
         deadline: Instant,
     ) -> Result<StateView, ApiError> {
-        let view = self.command_view(consistency, index, deadline).await?;
+        self.guard(self.command_view(consistency, index, deadline).await?)
+    }
+
+    /// Returns a local view for the node's status, health and metrics, which it reports at any feature level.
+    pub async fn status_view(&self, deadline: Instant) -> Result<StateView, ApiError> {
+        self.guard(self.http.unguarded_view(Consistency::Local, 0, deadline).await?.counted())
+    }
+
+    fn guard(&self, view: StateView) -> Result<StateView, ApiError> {
         self.authorize_read()?;
 
         // The permissions can change again before any read through the view.
@@ -48,6 +56,11 @@ impl ApiRequest {
         index: u64,
         deadline: Instant,
     ) -> Result<StateView, ApiError> {
+        let node = &self.http.node;
+        if !node.is_serving() {
+            // Boxed, because few requests wait here.
+            Box::pin(node.wait_until_serving(deadline)).await.map_err(|error| self.http.read_error(error))?;
+        }
         Ok(self.http.unguarded_view(consistency, index, deadline).await?.counted())
     }
 

@@ -4,7 +4,7 @@ use raftq_api::{
     AddMember, AddMemberResponse, ClusterStatus, ErrorBody, InitCluster, InitClusterResponse, Nothing,
     PromoteMemberResponse, RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
 };
-use raftq_raft::{Consistency, InsecurePolicy, LeaderInfo, MembershipError};
+use raftq_raft::{InsecurePolicy, LeaderInfo, MembershipError};
 use raftq_types::{access::Role, error_code::ErrorCode};
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
         return Err(relay_to_member(&call, id).await);
     }
 
-    let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.status_view(call.context.deadline).await?;
     let scope = call.read_scope();
     let (pool, auth) =
         view.with_state(|reading| (pool_view(reading.state(), scope.as_ref()), reading.state().access().mode));

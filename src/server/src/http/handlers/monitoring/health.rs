@@ -56,7 +56,7 @@ pub async fn check_on_this_node(
     failing: Vec<FailingQueue>,
 ) -> Result<AtIndex<HealthResponse>, ApiError> {
     let mut certificates = certificate_problems(call).await;
-    let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.status_view(call.context.deadline).await?;
     let node = &call.http.node;
     let scope = call.read_scope();
     let no_outputs = node.outputs().local_store().recent_problem();
@@ -106,7 +106,7 @@ pub async fn failing_queues(call: &ApiRequest) -> Result<Vec<FailingQueue>, ApiE
     if ratios.is_empty() {
         return Ok(Vec::new());
     }
-    let view = call.view_at(Consistency::Local, 0, call.context.deadline).await?;
+    let view = call.status_view(call.context.deadline).await?;
     run_blocking(move || Ok(failing::failing_queues(&view, ratios, scope.as_ref(), now))).await
 }
 

@@ -90,7 +90,7 @@ pub async fn metrics(call: ApiRequest) -> Response {
     let problems = &health.map(|health| health.value.problems).unwrap_or_default();
     let attempts = &http.activity.read(&http.node, |record| record.counters.series().clone()).await;
     // A local view: metrics don't need the newest state, and must work without a majority.
-    let view = call.view_at(Consistency::Local, 0, Instant::now()).await.ok();
+    let view = call.status_view(Instant::now()).await.ok();
 
     let sources = MetricSources {
         node: &http.node,
