@@ -22,11 +22,12 @@
 
 mod field_types;
 mod grammar;
+mod regexes;
 pub mod text_search;
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range};
 
-use regex::{Regex, RegexBuilder};
+use regex::Regex;
 use serde_json::Value;
 
 use self::{
@@ -74,9 +75,6 @@ enum Predicate {
 /// The fields of an op that need no `ops.` prefix.
 const OP_SHORTHANDS: [&str; 3] = ["args", "body", "result"];
 
-/// The largest compiled size of one regular expression.
-const REGEX_BYTES_MAX: usize = 256 << 10;
-
 /// Parses a human-readable time into a range of milliseconds. If the flag is `true`, `06:10` means the next occurrence
 /// rather than the previous one.
 pub type Times<'t> = &'t dyn Fn(&str, bool) -> Option<Range<u64>>;
@@ -94,7 +92,9 @@ impl Filter {
     /// As [`Self::parse`].
     pub fn parse_at(text: &str, times: Times<'_>) -> Result<Self, String> {
         let mut fields = BTreeSet::new();
-        let expression = compile(grammar::parse(text)?, times, &mut fields)?;
+        let parsed = grammar::parse(text)?;
+        let regex_bytes = regexes::size_limit(&parsed);
+        let expression = compile(parsed, times, regex_bytes, &mut fields)?;
         Ok(Self { expression, fields: fields.into_iter().collect() })
     }
 
@@ -120,14 +120,21 @@ impl Filter {
     }
 }
 
-fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Field>) -> Result<Expression, String> {
+fn compile(
+    parsed: ParsedExpression,
+    times: Times<'_>,
+    regex_bytes: usize,
+    fields: &mut BTreeSet<Field>,
+) -> Result<Expression, String> {
     let mut compile_all = |terms: Vec<ParsedExpression>| {
-        terms.into_iter().map(|term| compile(term, times, fields)).collect::<Result<_, _>>()
+        terms.into_iter().map(|term| compile(term, times, regex_bytes, fields)).collect::<Result<_, _>>()
     };
     match parsed {
         ParsedExpression::Or(terms) => compile_all(terms).map(Expression::Or),
         ParsedExpression::And(terms) => compile_all(terms).map(Expression::And),
-        ParsedExpression::Not(term) => compile(*term, times, fields).map(|term| Expression::Not(Box::new(term))),
+        ParsedExpression::Not(term) => {
+            compile(*term, times, regex_bytes, fields).map(|term| Expression::Not(Box::new(term)))
+        }
         ParsedExpression::Compare(name, operator, literals) => {
             let mut path: Vec<String> = name.split('.').map(str::to_owned).collect();
             if OP_SHORTHANDS.contains(&&*path[0]) {
@@ -138,7 +145,7 @@ fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Fie
             let typed_field = TypedField::find(&name, field, &path[1..])?;
             let test = match time_spans(&typed_field, &literals, times) {
                 Some(spans) => time_predicate(operator, spans).ok_or_else(|| typed_field.no_pattern_message())?,
-                None => build_predicate(&typed_field, operator, &literals)?,
+                None => build_predicate(&typed_field, operator, &literals, regex_bytes)?,
             };
 
             fields.insert(field);
@@ -193,7 +200,12 @@ fn time_predicate(operator: Operator, mut spans: Vec<Range<u64>>) -> Option<Pred
     }
 }
 
-fn build_predicate(named: &TypedField, operator: Operator, literals: &[Literal]) -> Result<Predicate, String> {
+fn build_predicate(
+    named: &TypedField,
+    operator: Operator,
+    literals: &[Literal],
+    regex_bytes: usize,
+) -> Result<Predicate, String> {
     // `status = failed` is one of two statuses.
     if let Some(statuses) = literals.iter().map(|literal| named.statuses(literal)).collect::<Option<Vec<_>>>() {
         let statuses = statuses.concat();
@@ -218,15 +230,9 @@ fn build_predicate(named: &TypedField, operator: Operator, literals: &[Literal])
         Operator::LessOrEqual => Predicate::Order(&[Ordering::Less, Ordering::Equal], value),
         Operator::Greater => Predicate::Order(&[Ordering::Greater], value),
         Operator::GreaterOrEqual => Predicate::Order(&[Ordering::Greater, Ordering::Equal], value),
-        Operator::Matches => Predicate::Matches(compile_regex(&value)?),
-        Operator::MatchesNot => Predicate::NotMatches(compile_regex(&value)?),
+        Operator::Matches => Predicate::Matches(regexes::compile(&value, regex_bytes)?),
+        Operator::MatchesNot => Predicate::NotMatches(regexes::compile(&value, regex_bytes)?),
     })
-}
-
-fn compile_regex(pattern: &Value) -> Result<Regex, String> {
-    let text = pattern.as_str().unwrap_or_default();
-    let built = RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build();
-    built.map_err(|_| format!("invalid regular expression `{text}`: check its syntax and size"))
 }
 
 impl Expression {
