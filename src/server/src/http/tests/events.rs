@@ -1,4 +1,4 @@
-//! The positions that an event stream sends between events.
+//! The positions that an event stream sends between events, and the end of a stream.
 
 use super::*;
 
@@ -37,4 +37,22 @@ async fn stop_ends_a_stream_cleanly_with_its_position() {
     let body = body.expect("the body is complete").to_bytes();
     let text = String::from_utf8_lossy(&body);
     assert!(last_index(&text) >= Some(index), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stream_ends_when_its_node_has_no_leader() {
+    for survivor in [TestCluster::leader, TestCluster::follower] {
+        let mut cluster = TestCluster::formed(3).await;
+        let at = survivor(&cluster);
+        let stream = cluster.open_stream(at, "/v1/events").await.into_body();
+
+        for other in (0..3).filter(|other| *other != at) {
+            cluster.halt(other).await;
+        }
+
+        let body = tokio::time::timeout(TEST_TIMEOUT, stream.collect()).await.expect("the stream ends");
+        body.expect("the body is complete");
+        cluster.get(at, "/v1/events").await.assert_error(503, "no_leader");
+        cluster.end().await;
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! A restarted node has no events from before its start. A client must therefore resume from a recent position, even
 //! if its last event is old. So the stream also sends its position when the log advances without an event for this
-//! client, and before the node stops.
+//! client, and before it ends. It ends when the node stops or has no leader, so that the client tries another node.
 
 use std::{sync::Arc, time::Duration};
 
@@ -36,6 +36,8 @@ const CHUNK: usize = 512;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How far the client's position can lag when this node crashes.
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
+/// A leader that loses its majority gets no notification, so an idle stream polls.
+const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_EVENT_ID: &str = "last-event-id";
 
 struct EventStream {
@@ -57,8 +59,8 @@ struct EventStream {
 pub async fn events(QueryParams(params): QueryParams<EventsQuery>, call: ApiRequest) -> Result<Response, ApiError> {
     let header = call.headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok()).map(str::to_owned);
     let from = header.or(params.from).map(|text| parse_position(&text)).transpose()?;
-    if call.http.node.cluster().is_none() {
-        // This node has no cluster, so no events will come. Another node in the client's list may have one.
+    if call.http.node.no_leader_reason().is_some() {
+        // No events will come. Another node in the client's list may have a leader.
         return Err(call.http.no_leader_error());
     }
 
@@ -142,7 +144,7 @@ impl EventStream {
             }
 
             self.position = self.position.max(newest);
-            self.has_ended = self.http.waiters.is_shut_down();
+            self.has_ended = self.http.waiters.is_shut_down() || self.http.node.no_leader_reason().is_some();
             let has_advanced = self.position.0 > self.sent.0;
             let due = self.sent_at + if has_advanced { POSITION_INTERVAL } else { KEEP_ALIVE_INTERVAL };
             if self.has_ended || Instant::now() >= due {
@@ -154,7 +156,7 @@ impl EventStream {
                 () = self.caller.read_closed() => return None,
                 () = self.http.authenticator.until_invalidated(&self.principal) => return None,
                 changed = self.newest.changed() => changed.ok()?,
-                () = tokio::time::sleep_until(due) => {}
+                () = tokio::time::sleep_until(due.min(Instant::now() + LEADER_CHECK_INTERVAL)) => {}
             }
         }
     }
