@@ -18,7 +18,6 @@ use crate::harness::{
     tokens::{create_admin_token, save_token, with_token},
 };
 
-const OPEN_NOTE: &str = "Every user of a node's machine can control the cluster";
 const SUBMISSION: &str =
     "POST /v1/jobs HTTP/1.0\r\ncontent-type: application/json\r\ncontent-length: 11\r\n\r\n{\"sleep\":0}";
 
@@ -218,25 +217,49 @@ fn beanstalkd_gateway_admits_the_same_users_as_its_cluster() {
 }
 
 #[test]
-fn existing_cluster_stays_open_and_warns_without_affecting_health() {
+fn node_with_file_admits_other_users_only_if_it_is_insecure() {
+    if skip_unless_root() {
+        return;
+    }
+
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
-    assert!(node.log().contains(OPEN_NOTE), "{}", node.log());
+    assert_eq!(status_code(&get_as("nobody", &cluster, "/v1/jobs")), "403");
+    assert_eq!(cluster.status(node)["local_users"], "owner");
 
-    // The data directory is now the same as one that an earlier release created without a configuration file.
     node.terminate(SETTLE);
-    let (_node, greeting) = start_without_file(&cluster, "upgraded");
-    assert!(greeting.contains(OPEN_NOTE), "{greeting}");
+    node.start_with(&["--insecure"]);
+    cluster.settle();
+    assert_eq!(status_code(&get_as("nobody", &cluster, "/v1/jobs")), "200");
+}
 
-    let client = cluster.client_of(node);
-    let health = client.get("/v1/health").ok();
-    assert_eq!(health["level"], "ok");
-    assert_eq!(health["notes"][0]["code"], "open_to_local_users");
-    let (_, status) = Process::output(&cluster, &["status"]);
-    assert!(status.starts_with("All is well."), "{status}");
-    assert!(status.contains(OPEN_NOTE), "{status}");
-    assert_eq!(client.get("/v1/cluster").ok()["local_users"], Value::Null);
+#[test]
+fn node_without_cluster_tells_other_users_to_retry() {
+    if skip_unless_root() {
+        return;
+    }
 
+    let cluster = Cluster::builder().nodes(1).configure();
+    let node = cluster.node(1);
+    node.start_with(&["--local-users", "owner"]);
+    cluster.status(node);
+
+    let early = exchange(connect_as("nobody", &node.api), SUBMISSION);
+    assert_eq!(status_code(&early), "503", "{early}");
+    assert!(early.contains("this node has no cluster yet"), "{early}");
+
+    let init = exchange(connect_as("nobody", &node.api), "POST /v1/cluster/init HTTP/1.0\r\ncontent-length: 0\r\n\r\n");
+    assert_eq!(status_code(&init), "403", "{init}");
+
+    assert_eq!(Process::output(&cluster, &["cluster", "init"]).0, Some(0));
+    cluster.settle();
+    assert_eq!(status_code(&exchange(connect_as("nobody", &node.api), SUBMISSION)), "403");
+}
+
+#[test]
+fn open_access_is_reported_without_affecting_health() {
+    let cluster = Cluster::of_one();
+    let node = cluster.node(1);
     let ops = create_admin_token(&cluster, node);
     let socket = format!("unix:{}", node.data_dir().join("admin.sock").display());
     let revoke = |user: &str| {
@@ -252,5 +275,4 @@ fn existing_cluster_stays_open_and_warns_without_affecting_health() {
     let (_, status) = with_token(&cluster, &ops, &["status"]);
     assert!(status.starts_with("All is well."), "{status}");
     assert!(status.contains("Tokens do not protect the peer port"), "{status}");
-    assert!(!status.contains(OPEN_NOTE), "{status}");
 }

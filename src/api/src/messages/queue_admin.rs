@@ -85,7 +85,7 @@ pub struct PolicyResponse {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "SecurityNote"))]
 pub struct NoticeView {
-    /// `open_to_local_users` or `tokens_without_peer_tls`.
+    /// The kind of the note, such as `tokens_without_peer_tls`.
     pub code: String,
     /// The risk and its remedy.
     pub message: String,

@@ -30,7 +30,6 @@ impl Config {
             insecure: false,
             // The companion program is open to local users anyway.
             local_users: Some(LocalUsers::Everyone),
-            starts_private: false,
             feature_level_max: None,
             leave_out_of: None,
             init_if_new: true,

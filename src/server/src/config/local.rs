@@ -42,7 +42,7 @@ impl Config {
             member: is_first.then_some(vec![member]),
             ..Overrides::default()
         };
-        Ok(Self { greets: true, starts_private: true, ..Self::from_overrides(typed.or(local_defaults))? })
+        Ok(Self { greets: true, ..Self::from_overrides(typed.or(local_defaults))? })
     }
 }
 

@@ -62,10 +62,8 @@ pub struct Config {
     /// Whether this node is allowed to bootstrap an unsecured cluster that other machines can reach, or to expose its
     /// existing cluster in that way.
     pub insecure: bool,
-    /// The users of this machine that both ports admit. If `None`, the data directory decides.
+    /// The users of this machine that both ports admit. If `None`, [`Self::admitted_users`] has the default.
     pub local_users: Option<LocalUsers>,
-    /// Whether a new data directory is marked as private.
-    pub starts_private: bool,
     /// The newest feature level that this node lets its cluster use. It may change while the node runs.
     pub feature_level_max: Option<FeatureLevel>,
     /// The index of a log entry in which this node skips whatever causes a panic, regardless of the versions that the
@@ -177,6 +175,13 @@ impl Config {
         Ok(Self { without_effect: drop_ins.warnings, ..config })
     }
 
+    /// Returns the users of this machine that both ports admit. An insecure node is open to other machines, so it has
+    /// nothing to protect from the users of its own.
+    pub fn admitted_users(&self) -> LocalUsers {
+        let default = if self.insecure { LocalUsers::Everyone } else { LocalUsers::Owner };
+        self.local_users.clone().unwrap_or(default)
+    }
+
     fn from_overrides(typed: Overrides) -> Result<Self, ConfigError> {
         let members = initial_members(typed.member.as_deref().unwrap_or_default())?;
         let id = required(typed.id, "id")?;
@@ -214,7 +219,6 @@ impl Config {
             tls,
             insecure: typed.insecure.unwrap_or(false),
             local_users: typed.local_users.map(parse_local_users).transpose()?,
-            starts_private: false,
             feature_level_max: level_pin(typed.feature_level_max, "--feature-level-max or RAFTQ_FEATURE_LEVEL_MAX")?,
             leave_out_of: typed.leave_out_of,
             init_if_new: test_clock || typed.init_if_new.unwrap_or(false),

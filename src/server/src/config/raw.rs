@@ -63,7 +63,7 @@ settings! {
         /// [Users of this machine](../operations/security.md#local-users) that the node admits while tokens are not
         /// required, in addition to its own user and root.
         ///
-        /// Type: `owner`, `group:NAME`, `everyone`. Default: `owner` for a node created without a file, else `everyone`.
+        /// Type: `owner`, `group:NAME`, `everyone`. Default: `owner`, or `everyone` with `insecure`.
         local_users: String = "RAFTQ_LOCAL_USERS",
         /// Highest feature level that this node allows the cluster to use. See [upgrades](../operations/upgrades.md).
         ///

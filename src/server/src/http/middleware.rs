@@ -166,12 +166,13 @@ fn members_audience(http: &HttpState, caller: &mut DisconnectWatcher) -> Members
 
 /// Rejects a local user that the node does not admit, unless tokens are required or the request is a probe.
 fn local_user_rejection(http: &HttpState, client: Option<&ClientConnection>, request: &Request) -> Option<Response> {
-    let error = http.check_local_user(client).err()?;
-    if http.authenticator.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&request.uri().path()) {
+    client?.local_rejection()?;
+    let path = request.uri().path();
+    if http.authenticator.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&path) {
         return None;
     }
 
-    let mut response = error.into_response();
+    let mut response = http.check_local_user(client, path).err()?.into_response();
     if request.version() < Version::HTTP_2 {
         // The client must reconnect to benefit from a new group membership.
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

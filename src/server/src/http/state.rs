@@ -81,7 +81,7 @@ pub struct HttpState {
     pub refusals: DenialRateLimiter,
     pub strangers: Arc<AnonymousLimiter>,
     pub tls: TlsPorts,
-    /// `None` if the node has no such setting, and therefore admits every local user.
+    /// `None` if the listener does not check local users.
     pub local_users: Option<LocalUsers>,
     leadership: watch::Receiver<Leadership>,
     applied: watch::Receiver<u64>,
@@ -264,7 +264,7 @@ impl HttpState {
         // The middleware has checked the local user too, but tokens may have been turned off since then.
         let admitted = admitted.and_then(|principal| {
             if permission != Permission::Public && !principal.verified_token().is_some_and(|token| token.is_required) {
-                self.check_local_user(caller.connection().map(Arc::as_ref))?;
+                self.check_local_user(caller.connection().map(Arc::as_ref), &context.path)?;
             }
             Ok(principal)
         });

@@ -5,7 +5,6 @@ use std::{net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 use futures::future::BoxFuture;
 use raftq_common::{
     clock::Clock,
-    net::local_users::LocalUsers,
     os::{
         rlimit::{self, DescriptorBudget},
         runtime_thread::RuntimeThread,
@@ -33,7 +32,7 @@ use super::{
     bootstrap_token::{self, bootstrap_token},
     certificates,
     listeners::{self, Listeners},
-    local_users, output_gc,
+    output_gc,
     reload::ReloadableSettings,
     scratch_access, service_status,
     shutdown_order::{self, JOBS_TIMEOUT},
@@ -109,13 +108,10 @@ impl NodeComponents {
         let api = listeners::into_async(listeners.api, descriptors.clients).map_err(ServerError::Runtime)?;
 
         let node = open_node(node_options(config, &clock, &reloadable, &runner)).await?;
-        let local_users = match check_access(config, &node, api_address) {
-            Ok(users) => users,
-            Err(error) => {
-                node.halt().await;
-                return Err(error);
-            }
-        };
+        if let Err(error) = check_access(config, &node, &reloadable.tls, api_address) {
+            node.halt().await;
+            return Err(error);
+        }
         if node.status().cluster.is_none() {
             prepare_for_new_cluster(config, &node).await?;
         }
@@ -124,8 +120,8 @@ impl NodeComponents {
         if config.commands.user.is_some() {
             scratch_access::allow_traversal(&config.data_dir, &config.scratch_dir);
         }
-        let notes = startup_notes(config, &node, local_users.as_ref(), &tls);
-        node.serve_peers(peer.with_local_users(local_users.clone()));
+        let notes = startup_notes(config, &node, &tls);
+        node.serve_peers(peer.with_local_users(Some(config.admitted_users())));
         node.start_cluster_discovery(config.init_if_new);
 
         if let Some(signals) = pause_signals {
@@ -158,7 +154,7 @@ impl NodeComponents {
             waiters: duties.waiters(),
             test_clock: config.test_clock.then(|| duties.test_clock()),
         };
-        let clients = http::run(api.with_local_users(local_users), http_config, clients_stop.clone());
+        let clients = http::run(api.with_local_users(Some(config.admitted_users())), http_config, clients_stop.clone());
         let clients = spawn_supervised(&node, "the client listener", clients);
 
         log_startup(config, &node, &notes);
@@ -339,10 +335,16 @@ async fn open_node(options: NodeOptions) -> Result<Node, OpenError> {
     opened
 }
 
-/// Checks that the node is safe to serve at its addresses, and returns the local users that it admits.
-fn check_access(config: &Config, node: &Node, api_address: SocketAddr) -> Result<Option<LocalUsers>, ServerError> {
+/// Checks that the node is safe to serve at its addresses, and that it can identify local users.
+fn check_access(config: &Config, node: &Node, tls: &TlsPorts, api_address: SocketAddr) -> Result<(), ServerError> {
     node.check_exposure()?;
-    local_users::resolve(config, node, api_address)
+
+    // Tokens and node certificates protect both ports by themselves, also in a sandbox that hides the users.
+    let is_protected = auth_mode(config, node, tls) == AuthMode::Require && tls.peer.mode() == PortTlsMode::Require;
+    if config.local_users.is_some() || !is_protected {
+        config.admitted_users().check_support(api_address)?;
+    }
+    Ok(())
 }
 
 /// Prepares a node that belongs to no cluster yet. Its data directory can still have the files of a previous cluster.
@@ -379,13 +381,16 @@ fn log_startup(config: &Config, node: &Node, notes: &[String]) {
     tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
 }
 
-fn startup_notes(config: &Config, node: &Node, local_users: Option<&LocalUsers>, tls: &TlsPorts) -> Vec<String> {
-    let auth = if node.cluster().is_none() && bootstrap_config(config, tls).requires_tokens {
-        AuthMode::Require
-    } else {
-        node.with_state(|reading| reading.state().access().mode)
-    };
-    security_notes(auth, local_users, tls).into_iter().map(|note| note.message).collect()
+fn startup_notes(config: &Config, node: &Node, tls: &TlsPorts) -> Vec<String> {
+    security_notes(auth_mode(config, node, tls), tls).into_iter().map(|note| note.message).collect()
+}
+
+/// Returns the cluster's mode, or the mode with which a new cluster will start.
+fn auth_mode(config: &Config, node: &Node, tls: &TlsPorts) -> AuthMode {
+    if node.cluster().is_none() && bootstrap_config(config, tls).requires_tokens {
+        return AuthMode::Require;
+    }
+    node.with_state(|reading| reading.state().access().mode)
 }
 
 fn node_options(config: &Config, clock: &Clock, reloadable: &ReloadableSettings, runner: &Runner) -> NodeOptions {

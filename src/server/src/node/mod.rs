@@ -21,7 +21,6 @@ mod data_lock;
 mod embedded;
 mod error;
 mod listeners;
-mod local_users;
 mod logging;
 mod output_gc;
 mod reload;

@@ -63,7 +63,7 @@ impl HttpState {
         caller: &DisconnectWatcher,
     ) -> Result<(), ApiError> {
         let BootstrapConfig { is_formed_here, founders, .. } = &self.founding.config;
-        if !is_formed_here || !is_bootstrap_request(context) || self.has_settings() || caller.is_local() {
+        if !is_formed_here || !is_bootstrap_route(&context.path) || self.has_settings() || caller.is_local() {
             return Ok(());
         }
         let address = caller.connection().and_then(|connection| connection.address());
@@ -94,8 +94,8 @@ impl HttpState {
             Permission::Public => {}
             // This node knows no tokens yet, and would take a valid one for none. Only its status does not depend on that.
             Permission::AnyToken
-                if context.credentials.secret().is_none() || path(context) == ShowCluster::ROUTE.path => {}
-            _ if is_bootstrap_request(context) => {}
+                if context.credentials.secret().is_none() || path(&context.path) == ShowCluster::ROUTE.path => {}
+            _ if is_bootstrap_route(&context.path) => {}
             _ if requires_tokens && self.node.cluster().is_some() => {
                 return Err(ApiError::new(ErrorCode::NoLeader, NOT_READY_MESSAGE));
             }
@@ -106,12 +106,13 @@ impl HttpState {
     }
 }
 
-fn is_bootstrap_request(context: &RequestOptions) -> bool {
-    BOOTSTRAP_ROUTES.contains(&path(context))
+/// Returns whether this request target creates a cluster.
+pub(super) fn is_bootstrap_route(target: &str) -> bool {
+    BOOTSTRAP_ROUTES.contains(&path(target))
 }
 
-fn path(context: &RequestOptions) -> &str {
-    context.path.split('?').next().unwrap_or_default()
+fn path(target: &str) -> &str {
+    target.split('?').next().unwrap_or_default()
 }
 
 const INIT_LOCALLY_MESSAGE: &str = "cannot initialize or restore the cluster remotely, because other machines can reach this node; run the same \

@@ -31,7 +31,7 @@ pub fn cluster_status(
         auth: Some(auth.name().to_owned()),
         open: exposed_address(status, auth).map(str::to_owned),
         local_users: local_users.map(ToString::to_string),
-        notes: notes::security_notes(auth, local_users, ports),
+        notes: notes::security_notes(auth, ports),
         applied: status.applied,
         committed: status.committed,
         hash: Some(state_hash_view(status.hash)),

@@ -60,7 +60,7 @@ pub async fn check_on_this_node(
     let node = &call.http.node;
     let scope = call.read_scope();
     let no_outputs = node.outputs().local_store().recent_problem();
-    let notes = security_notes(call.http.authenticator.access().mode, call.http.local_users.as_ref(), &call.http.tls);
+    let notes = security_notes(call.http.authenticator.access().mode, &call.http.tls);
     let is_shedding = call.http.overload.is_shedding();
     let now = WallMs(node.clock().wall_ms());
     if let Some(keyring) = call.http.tls.keyring.active() {
