@@ -5,8 +5,6 @@ from __future__ import annotations
 import copy
 from collections import deque
 from collections.abc import Iterable, Mapping
-from concurrent.futures import InvalidStateError
-from contextlib import suppress
 from typing import Any, Protocol
 
 from .. import _endpoints as endpoints
@@ -29,7 +27,7 @@ REQUEST_FIELDS = frozenset({"as", "jobs", "atomic", "once", "earlier"})
 
 
 class Reply(Protocol):
-    """The future on which a caller waits, from either `asyncio` or `concurrent.futures`."""
+    """The future on which a caller waits."""
 
     def done(self) -> bool: ...
 
@@ -71,11 +69,10 @@ class Submission:
         """Delivers the outcome, unless the caller has stopped waiting."""
         if self.reply.done():
             return
-        with suppress(InvalidStateError):  # Another thread can cancel the future at any time.
-            if isinstance(outcome, BaseException):
-                self.reply.set_exception(outcome)
-            else:
-                self.reply.set_result(outcome)
+        if isinstance(outcome, BaseException):
+            self.reply.set_exception(outcome)
+        else:
+            self.reply.set_result(outcome)
 
 
 class Batch:
@@ -139,7 +136,10 @@ class SubmitQueue:
                 break
             members.append(self._waiting.popleft())
             size += len(first.body)
-        return Batch(members, self._keys.next()) if members else None
+        return self.batch_of(members) if members else None
+
+    def batch_of(self, members: list[Submission]) -> Batch:
+        return Batch(members, self._keys.next())
 
     def recover(self, batch: Batch, error: Exception) -> bool:
         """Handles an error for the entire batch. Returns whether to send the same batch again."""
