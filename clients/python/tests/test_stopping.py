@@ -39,6 +39,15 @@ def swallow():
     except SystemExit:
         return "partial"
 
+@client.task(kind="swallow-in-step")
+def swallow_in_step():
+    return raftq.current_task().step("send", swallow)
+
+@client.task(kind="swallow-and-continue")
+def swallow_and_continue():
+    swallow()
+    raftq.current_task().continue_as({"kind": "next"})
+
 @client.task(kind="broken")
 def broken():
     raise ValueError
@@ -98,8 +107,8 @@ def reported(cause: StopCause | None, handle: Callable[[raftq.Task], object]) ->
     ("cause", "expected"),
     [
         (None, ["success", "success", "success", "ZeroDivisionError", "ZeroDivisionError", "snoozed", "interrupted"]),
-        ("timeout", ["success", "time", "success", "time", "time", "time", "time"]),
-        ("shutdown", ["success", "interrupted", "success", "ZeroDivisionError", "interrupted", "snoozed", "interrupted"]),
+        ("timeout", ["time", "time", "success", "time", "time", "time", "time"]),
+        ("shutdown", ["interrupted", "interrupted", "success", "ZeroDivisionError", "interrupted", "snoozed", "interrupted"]),
         ("lost", ["success", "interrupted", "interrupted", "ZeroDivisionError", "interrupted", "snoozed", "interrupted"]),
     ],
 )
@@ -231,18 +240,19 @@ def test_renewal_is_due_after_a_third_of_the_lease_or_20_seconds(lease_s: int, i
 
 
 @pytest.mark.parametrize("mode", [(), ("--threads",)], ids=["process", "main"])
-def test_return_after_interrupt_of_shutdown_warns_in_job_log(
-    client: raftq.Client, queue: str, start_worker: Run, mode: tuple[str, ...]
+@pytest.mark.parametrize("kind", ["swallow", "swallow-in-step", "swallow-and-continue"])
+def test_return_after_interrupt_of_shutdown_requeues_job(
+    client: raftq.Client, queue: str, start_worker: Run, mode: tuple[str, ...], kind: str
 ) -> None:
-    job = client.submit(queue=queue, kind="swallow", grace_s=30)
+    job = client.submit(queue=queue, kind=kind, grace_s=30)
     worker = start_worker(*mode)
     until(job, progress="began")
 
     worker.terminate()
 
-    assert job.wait(60).result == "partial"
-    (line,) = job.log()
-    assert "its work may be incomplete" in line["text"]
+    worker.wait(60)
+    assert job.refresh().status == "queued"
+    assert "partial" not in str(client.request("GET", f"/v1/jobs/{job.id}/steps"))
 
 
 @MODES

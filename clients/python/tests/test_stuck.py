@@ -40,7 +40,7 @@ def _module(tmp_path: pathlib.Path) -> None:
 def test_blocked_event_loop_ends_worker_despite_free_slots(client: raftq.Client, queue: str, run: Run) -> None:
     client.submit(queue=queue, kind="block", timeout_s=1, grace_s=1)
 
-    worker = run("-m", "raftq", "worker", "stubborn", "-q", queue, "--threads", "--slots", "4", "--exit-when-stuck", "0.1")
+    worker = run("-m", "raftq", "worker", "stubborn", "-q", queue, "--threads", "--slots", "4")
 
     assert worker.wait(120) == 1
 

@@ -130,8 +130,9 @@ def _add_worker_options(worker: argparse.ArgumentParser) -> None:
     worker.add_argument(
         "--exit-when-stuck",
         type=_positive_seconds,
+        default=0,
         metavar="SECONDS",
-        help="with --threads, exit after functions that ignore their stop have left no usable slot for this long",
+        help="with --threads, wait this long before exiting once functions that ignore their stop have left no usable slot",
     )
     worker.add_argument("--ready-file", type=_ready_file, metavar="PATH", help="create this file once the worker can claim jobs")
 

@@ -107,7 +107,7 @@ def _report_start_and_success(client: Client, backend: Any, job: Task) -> Iterat
     except SystemExit as error:
         raise as_fail(job, error) from error
 
-    if job.reporting.is_announced or (job.stop.noticed not in (None, "canceled") and not job.ended):
+    if job.reporting.is_announced or (job.stop.voids_return and not job.ended):
         return  # The task reported a failure or stopped partway, so it has no result.
 
     job.result = _return_value(client, job)

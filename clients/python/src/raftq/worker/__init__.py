@@ -171,7 +171,6 @@ class Worker:
         self._in_processes = in_processes
         hurry = self.hurry if in_processes else None
         self._signals = StopSignals(self.stop, grace, hurry, self._signal_shutdown)
-        self.link.has_interrupted_caller = self._signals.has_interrupted_caller
 
         self._stop_watcher = StopWatcher(client.session(), self.name, self._lease_keeper.renew)
         self._stuck = StuckMonitor(self, self._heartbeat, lambda: self._stop_watcher.tasks, exit_when_stuck)

@@ -43,7 +43,6 @@ class StopSignals:
         self._hurry = hurry
         self._inbox: SimpleQueue[int | None] = SimpleQueue()
         self._interrupts = False
-        self._has_interrupted = False
         self._disarmed = False
         self._before: Any = None
         self._thread: threading.Thread | None = None
@@ -70,17 +69,12 @@ class StopSignals:
             fork_callbacks.remove(self._forget)
             signal.signal(signal.SIGTERM, self._before)
 
-    def has_interrupted_caller(self) -> bool:
-        """Returns whether `Stopped` was raised in the calling thread."""
-        return self._has_interrupted and threading.current_thread() is threading.main_thread()
-
     def _forget(self) -> None:
         signal.signal(signal.SIGTERM, self._before)
 
     def _handle(self, number: int, _: object) -> None:
         if self._interrupts and not self._disarmed:
             self._interrupts = False
-            self._has_interrupted = True
             raise Stopped(0)
         self._inbox.put(number)
 

@@ -75,6 +75,11 @@ class StopState:
             self.request("timeout")
         return self._cause
 
+    @property
+    def voids_return(self) -> bool:
+        """Whether code that returns now may have stopped partway, for example because it caught the interrupt."""
+        return self.cause in ("timeout", "shutdown") or self.noticed not in (None, "canceled")
+
     def request(self, cause: StopCause) -> None:
         """Starts the grace period. The first cause remains, except that a cancellation replaces any other cause."""
         grace_s = DEFAULT_GRACE_S if self.grace_s is None else self.grace_s

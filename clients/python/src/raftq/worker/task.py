@@ -13,6 +13,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 
 from .. import _results
+from .._codec.plain import json_copy
 from .._transport.clock import now
 from .._wire.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
@@ -43,10 +44,6 @@ SUSPEND = '"do":"suspend"'
 RENEWAL_INTERVAL_MAX_S = 20.0
 
 NEVER_RUNS = "has a `yield`, so its code would never run; return a list instead"
-_RETURNED_AFTER_SHUTDOWN = (
-    "the handler returned after a shutdown had interrupted it, so the job succeeds although its work may be incomplete; "
-    "let SystemExit propagate to run the job again"
-)
 
 
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
@@ -211,7 +208,7 @@ class Task(TaskUpdates):
     def stop_cause(self) -> StopCause | None:
         """Why the work must stop: `canceled`, `timeout`, `shutdown` or `lost`. `None` while the work can continue.
 
-        Once you have seen a cause, returning means that you stopped partway. Unless the lease is lost, you can still call
+        After a time limit or a shutdown, returning means that you stopped partway. Unless the lease is lost, you can still call
         `succeed` to report finished work. Inside a step, the cause also reports the step's own time limit, and a lost race as
         `canceled`.
         """
@@ -272,7 +269,7 @@ class Task(TaskUpdates):
         if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
 
-        fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result}
+        fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": json_copy(result)}
         if specs:
             fields["jobs"] = specs
         if remove:
@@ -375,7 +372,7 @@ class Task(TaskUpdates):
                 log.warning("job %s had already finished before this error: %r", self.id, error, exc_info=error)
         elif self.ending is not None:
             self._report_ending(self.ending)
-        elif error is None and self.stop.noticed in (None, "canceled"):
+        elif error is None and not self.stop.voids_return:
             self._succeed()
         else:
             self._report(Interrupted() if error is None or must_propagate else error)
@@ -401,11 +398,6 @@ class Task(TaskUpdates):
             self._fail(error)
 
     def _succeed(self) -> None:
-        # The handler may have finished its work despite the interrupt, so the job must not simply run again.
-        if self.link.has_interrupted_caller() and self.stop.cause == "shutdown":
-            log.warning("job %s: %s", self.id, _RETURNED_AFTER_SHUTDOWN)
-            self.log_always(_RETURNED_AFTER_SHUTDOWN)
-
         try:
             self.succeed(self.result, remove=self.is_removed)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.

@@ -342,7 +342,6 @@ class ChildRunner(SlotLender):
         # An outcome that is already decided, and its failure hooks, must not be interrupted.
         if isinstance(message, messages.Interrupt) and not (task.ended or task.reporting.is_announced):
             self._notify(messages.InterruptReceived(task.lease))
-            task.link.has_interrupted_caller = lambda: self._task is task
             raise Stopped("the worker stopped this function")
 
     def _after_fork(self) -> None:

@@ -164,7 +164,7 @@ class RunRules(ABC):
 
     def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
         try:
-            self.end(Continued(self._continuation_spec(job)))
+            self.end(Interrupted() if self.task.stop.voids_return else Continued(self._continuation_spec(job)))
         except (TypeError, ValueError, OverflowError) as error:
             self.end(Fail(INVALID_STEP, f"cannot continue as a new job: {error}", retryable=False))
         raise Suspended
@@ -330,8 +330,8 @@ class RunRules(ABC):
         Raises a permanent `Fail` for a result that cannot be stored, because a retry would repeat the step's side effect.
         """
         stop = self.task.stop
-        # Code that has seen a reason to stop may have returned partway.
-        if step.has_nested_step or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}:
+        # Code that was told to stop may have returned partway.
+        if step.has_nested_step or stop.voids_return or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}:
             self.end(Interrupted())
             raise Suspended
         if inspect.iscoroutine(result):

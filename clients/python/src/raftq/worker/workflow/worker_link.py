@@ -56,8 +56,6 @@ class WorkerLink:
         self.displaced_jobs: deque[int] = deque(maxlen=DISPLACED_JOBS_MAX)
 
         self.is_stopping: Callable[[], bool] = lambda: False
-        #: Whether the worker has raised `Stopped` in the calling thread.
-        self.has_interrupted_caller: Callable[[], bool] = lambda: False
         #: The threads that run failure hooks outside a handler's own thread.
         self.hook_threads: set[threading.Thread] = set()
         #: In a child process, reads what the parent has said.
