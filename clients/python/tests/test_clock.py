@@ -172,7 +172,7 @@ def test_test_clock_with_existing_data_changes_nothing(node: Node, tmp_path: pat
 
 def test_examples_of_the_manual_pass(tmp_path: pathlib.Path) -> None:
     examples = re.findall(r"```python\n(.*?)```", (ROOT / "docs/clients/testing.md").read_text(), re.DOTALL)
-    names = ["tasks.py", "test_node.py", "test_fake.py"]
+    names = ["tasks.py", "test_node.py", "test_inline.py"]
     assert len(examples) == len(names)
     for name, example in zip(names, examples):
         (tmp_path / name).write_text(example)
