@@ -1,4 +1,4 @@
-"""A pydantic model arrives equal to the original, or its sender is warned."""
+"""A pydantic model arrives equal to the original, or its sender raises `TypeError`."""
 
 from __future__ import annotations
 
@@ -12,7 +12,6 @@ import pydantic
 import pytest
 
 import raftq
-from raftq._codec.unset_fields import warn_once
 
 
 class Patch(pydantic.BaseModel):
@@ -33,7 +32,6 @@ class Update(pydantic.BaseModel):
 
 @pytest.fixture
 def client() -> Iterator[raftq.Client]:
-    warn_once.cache_clear()
     client = raftq.Client("127.0.0.1:1")
     with client.testing():
         yield client
@@ -59,11 +57,10 @@ def test_keyword_argument_keeps_unset_fields(client: raftq.Client) -> None:
     assert client.task(changes).delay(patch=Patch(name="new")).get() == {"name": "new"}
 
 
-def test_nested_models_keep_unset_fields(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
+def test_nested_models_keep_unset_fields(client: raftq.Client) -> None:
     received = deliver(client, Update(patches={7: [Patch(name="new"), Patch(email=None)]}))
 
     assert received.model_dump(exclude_unset=True) == {"patches": {7: [{"name": "new"}, {"email": None}]}}
-    assert caplog.messages == []
 
 
 def test_generated_and_mutated_defaults_arrive_unset_with_their_values(client: raftq.Client) -> None:
@@ -85,36 +82,32 @@ def test_derived_key_covers_all_fields_as_in_releases(client: raftq.Client) -> N
 
 
 @pytest.mark.parametrize(
-    ("update", "field"), [(Update(note="lost"), "note"), (Update(patches={7: [AdminPatch(role="owner")]}), "patches")]
+    ("update", "path"), [(Update(note="lost"), "note"), (Update(patches={7: [AdminPatch(role="owner")]}), r"patches\[7\]\[0\]")]
 )
-def test_data_missing_from_json_form_warns(
-    client: raftq.Client, caplog: pytest.LogCaptureFixture, update: Update, field: str
-) -> None:
-    deliver(client, update)
-
-    assert caplog.messages == [f"the model Update will not arrive unchanged: its JSON form doesn't preserve {field}"]
+def test_data_missing_from_json_form_is_rejected(client: raftq.Client, update: Update, path: str) -> None:
+    with pytest.raises(TypeError, match=f"{path}: Update would not arrive equal"):
+        deliver(client, update)
 
 
-def test_unset_fields_with_idempotency_key_warn(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
-    deliver(client, Update(), idempotency_key="once")
-
-    assert "with an idempotency key, all of its fields count as set" in caplog.text
+def test_call_with_idempotency_key_keeps_unset_fields(client: raftq.Client) -> None:
+    assert deliver(client, Update(tags=[]), idempotency_key="once").model_fields_set == {"tags"}
 
 
-def test_unset_fields_in_plain_payload_warn_once(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
-    function = client.task(kind="patch")(changes)
-
-    function.spec(Patch())
-    spec = function.spec(Patch(name="new"))
-
-    assert spec["args"] == {"name": "new", "email": None}
-    assert caplog.text.count("as the payload of a plain kind") == 1
+def test_payload_of_plain_kind_has_all_fields(client: raftq.Client) -> None:
+    assert client.task(kind="patch")(changes).spec(Patch(name="new"))["args"] == {"name": "new", "email": None}
 
 
-def test_unset_fields_in_result_warn(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
+def test_result_with_unset_fields_arrives_equal(client: raftq.Client) -> None:
     @client.task
     def create() -> Patch:
         return Patch(name="new")
 
-    assert create.delay().get().name == "new"
-    assert "as a result" in caplog.text
+    assert create.delay().get() == Patch(name="new")
+
+
+def test_rejected_model_in_list_is_named_by_position(client: raftq.Client) -> None:
+    @client.task
+    def apply(updates: list[Update]) -> None: ...
+
+    with pytest.raises(TypeError, match=r"\[1\]\.note: "):
+        apply.delay([Update(), Update(note="lost")])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 import math
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
@@ -104,6 +105,45 @@ class Team(pydantic.BaseModel):
     shifts: list[set[int]]
 
 
+@dataclass
+class Price:
+    amount: float
+    label: str = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.amount = round(self.amount * 100)
+        self.label = "cents"
+
+
+@dataclass
+class Cached:
+    number: int
+
+    def __post_init__(self) -> None:
+        self.double = 2 * self.number
+
+
+@pydantic.dataclasses.dataclass
+class User:
+    name: str = pydantic.Field("nobody", alias="userName")
+
+
+class Cents(pydantic.BaseModel):
+    amount: Annotated[int, pydantic.AfterValidator(lambda amount: amount * 100)]
+
+
+class CatModel(pydantic.BaseModel):
+    name: str
+
+
+class DogModel(pydantic.BaseModel):
+    name: str
+
+
+class Home(pydantic.BaseModel):
+    pet: Union[CatModel, DogModel]  # noqa: UP007
+
+
 INVOICE = Invoice(Number=1, due=date(2026, 1, 2), note="urgent")
 ORDER = Order(ID, [Line(Decimal("1.10"))], Order(ID, []))
 ORDER.total = 3
@@ -147,6 +187,9 @@ def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: A
         ("list[tuple[Invoice, Color]]", [(INVOICE, Color.RED)]),
         (Mapping[UUID, Sequence[Optional[date]]], {ID: [None, date(2026, 1, 2)]}),
         (dict[int, UUID], {1: ID}),
+        (dict[int, int], {7: 3}),
+        (Size, Size.LARGE),
+        (tuple[int], (1,)),
         (frozenset[str], frozenset("abc")),
         (Annotated[Optional[UUID], "documentation"], ID),
         (Union[str, date, datetime], NOON),
@@ -174,11 +217,19 @@ def test_value_makes_round_trip(client: raftq.Client, annotation: Any, value: An
         (Union[Cat, Dog], Dog("Rex"), "this Dog would be rebuilt as Cat"),
         (Login, Login(password=pydantic.SecretStr("swordfish")), "secrets"),
         (Reading, Reading(value=math.nan), "JSON"),
+        (Any, [math.inf], "not JSON compliant"),
+        (Any, {"prices": {1: 10}}, "the key 1 is not a string"),
+        (dict[Union[int, str], int], {1: 10}, "the key 1 would arrive as '1'"),
+        (Box[tuple[int, ...]], Box([1]), "item: list"),
+        (Cached, Cached(1), "double: Cached would lose this attribute"),
+        (Cents, Cents(amount=1), "amount: Cents would not arrive equal"),
+        (Home, Home(pet=DogModel(name="Rex")), "pet: Home would not arrive equal"),
+        ("Fraction", Size.LARGE, "cannot evaluate the annotation 'Fraction'"),
         ("Fraction", ID, "cannot evaluate the annotation 'Fraction'"),
     ],
 )
 def test_value_that_would_change_is_rejected(client: raftq.Client, annotation: Any, value: Any, message: str) -> None:
-    with pytest.raises((TypeError, ValueError), match=message):
+    with pytest.raises(TypeError, match=message):
         echo_of(client, annotation, []).delay(value)
 
     def produce() -> Any:
@@ -194,13 +245,73 @@ def test_value_that_would_change_is_rejected(client: raftq.Client, annotation: A
 
 @pytest.mark.parametrize(
     ("annotation", "value", "received"),
-    [(UUID, str(ID), str(ID)), (Cat, {"name": "Tom"}, {"name": "Tom"}), (tuple[int], (1,), [1]), (Size, Size.LARGE, "large")],
+    [
+        (UUID, str(ID), str(ID)),
+        (Cat, {"name": "Tom"}, {"name": "Tom"}),
+        (Any, (1,), [1]),
+        (Sequence[int], (1,), [1]),
+        ("Fraction", (1,), [1]),
+        (str, Size.LARGE, "large"),
+        (dict[str, int], Counter("a"), {"a": 1}),
+        (dict[str, float], {"a": None, "b": 1.5}, {"a": None, "b": 1.5}),
+    ],
 )
-def test_valid_json_is_not_rebuilt(client: raftq.Client, annotation: Any, value: Any, received: Any) -> None:
+def test_value_that_needs_no_rebuilding_travels_unmarked(
+    client: raftq.Client, annotation: Any, value: Any, received: Any
+) -> None:
     seen: list[Any] = []
     pending = echo_of(client, annotation, seen).delay(value)
     assert repr([*seen, pending.get()]) == repr([received] * 2)
     assert pending.job.fields["args"] == {"function": "echo", "args": [received], "kwargs": {}}
+
+
+@pytest.mark.parametrize("value", [Price(12.5), User(userName="ann")])
+def test_constructor_does_not_run_again(client: raftq.Client, value: object) -> None:
+    assert echo_of(client, type(value), []).delay(value).get() == value
+
+
+def test_plain_kind_constructs_payload_of_another_language(client: raftq.Client) -> None:
+    received: list[Any] = []
+    client.task("charge", kind="charge")(echo_of(client, Price, received).body)
+
+    client.submit(kind="charge", args={"amount": 12.5})
+
+    assert received == [Price(12.5)]
+
+
+def test_plain_kind_rejects_value_that_its_constructor_would_change(client: raftq.Client) -> None:
+    with pytest.raises(TypeError, match="amount: the constructor of Price would change this value"):
+        echo_of(client, Price, [], kind="charge").delay(Price(12.5))
+
+
+@pytest.mark.parametrize(
+    ("annotation", "stored", "expected"),
+    [
+        (Price, {"args": [{"amount": 1250, "label": "cents"}], "typed": [0]}, Price(12.5)),
+        (Line, {"args": [{"price": "1", "removed": 0}], "typed": [0]}, Line(Decimal(1))),
+        (User, {"args": [{}], "typed": [0]}, User(userName="nobody")),
+        (dict[int, int], {"args": [{"7": 3}]}, {"7": 3}),
+    ],
+)
+def test_queued_call_decodes(client: raftq.Client, annotation: Any, stored: dict[str, Any], expected: object) -> None:
+    received: list[Any] = []
+    echo_of(client, annotation, received)
+
+    client.submit(kind="python:echo", args={"function": "echo", "kwargs": {}, **stored})
+
+    assert received == [expected]
+
+
+def test_result_that_looks_like_a_marker_arrives_equal(client: raftq.Client) -> None:
+    value = {"$raftq": "discarded", "value": "by the user"}
+    assert echo_of(client, Any, []).delay(value).get() == value
+
+
+def test_key_that_is_not_a_string_is_rejected_without_a_function(client: raftq.Client) -> None:
+    with pytest.raises(TypeError, match="the key 1 is not a string"):
+        client.submit(kind="count", args={1: 10})
+    with client.testing(handlers={"count": lambda _: {1: 10}}), pytest.raises(raftq.ResultDiscarded, match="the key 1"):
+        _ = client.submit(kind="count", retries=1).wait().result
 
 
 def test_client_with_encode_is_not_rebuilt() -> None:

@@ -9,6 +9,7 @@ import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
+from ._codec.plain import json_copy
 from ._running_job import parent_header
 from ._wire.request import Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
@@ -203,13 +204,13 @@ def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fie
 
 def send_signal(job_id: int, name: str, value: Any, key: str | None) -> Request[Fields]:
     """Unlike an idempotency key, the signal's key never expires."""
-    body = {"name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
+    body = {"name": name, "value": json_copy(value), "key": uuid.uuid4().hex if key is None else key}
     return write("POST", f"/v1/jobs/{job_id}/signals", body, identity)
 
 
 def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Mapping[str, Any] | None) -> Request[Submitted]:
     """Signals the live job that has a unique key, after submitting `spec` if there is none."""
-    body = {"unique": unique, "name": name, "value": value, "key": uuid.uuid4().hex if key is None else key}
+    body = {"unique": unique, "name": name, "value": json_copy(value), "key": uuid.uuid4().hex if key is None else key}
     if spec is not None:
         # A conflict policy makes a function derive a key from its call, but the signal's key identifies this job.
         is_derived = isinstance(spec.get("unique"), CallKey)

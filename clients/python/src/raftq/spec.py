@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict, Union
 
+from ._codec.plain import json_copy
+
 Priority = Union[int, Literal["very-high", "high", "normal", "low", "very-low"]]
 Final = Literal["success", "error", "canceled"]
 #: `[job, [statuses]]`, where `job` is an ID, `-1` for the previous job in the request, `"@name"` or `"group:name"`. A list is
@@ -179,6 +181,9 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     elif isinstance(body, (dict, list)) and "base64" not in body:
         raise TypeError("invalid `body`: expected text or bytes; pass JSON as `args`, with a `kind`")
 
+    # A function has already converted the arguments of its call.
+    if fields.get("args") is not None and str(fields.get("kind")).partition(":")[0] != "python":
+        fields["args"] = json_copy(fields["args"])
     if fields.get("ops"):
         fields["ops"] = [serialize_spec(op) for op in fields["ops"]]
     return fields

@@ -12,15 +12,14 @@ import types
 import typing
 from collections.abc import Callable, Mapping
 from pathlib import PurePath
-from typing import Any
+from typing import Any, NamedTuple
 
 from .._introspection import own_annotations
 from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, file_path, literal
-from .containers import Deferred, Dictionary, Field, FixedTuple, Items, Model, Nullable, OneOf, Record
+from .containers import Deferred, Dictionary, FixedTuple, Items, Nullable, OneOf
+from .models import Model
 from .parts import is_model
-
-#: The converters that replace the type variables of a generic class or alias.
-Variables = Mapping[Any, Converter]
+from .records import Dataclass, Field, Record
 
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 #: These qualifiers are matched by name, because `typing_extensions` has its own versions.
@@ -37,7 +36,16 @@ COLLECTIONS: dict[Any, Callable[[list[Any]], Any]] = {
 GENERAL = (int, float, str, list, dict)
 
 
-def converter_for(annotation: Any, namespace: dict[str, Any], variables: Variables | None = None) -> Converter:
+class Scope(NamedTuple):
+    """What an annotation inherits from the annotations around it."""
+
+    #: Whether dataclasses are built with their constructors; see `Dataclass`.
+    constructs: bool = False
+    #: The converters that replace the type variables of a generic class or alias.
+    variables: Mapping[Any, Converter] = {}
+
+
+def converter_for(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Converter:
     """Evaluates one annotation in `namespace`. A name that exists only for type checkers doesn't affect other annotations."""
     if annotation is inspect.Parameter.empty:
         return Untyped()
@@ -45,7 +53,7 @@ def converter_for(annotation: Any, namespace: dict[str, Any], variables: Variabl
         evaluated = _evaluate(annotation, namespace)
     except Exception as error:  # noqa: BLE001  An annotation can be any expression.
         return Unresolved(annotation, error)
-    return _select(evaluated, namespace, variables or {})
+    return _select(evaluated, namespace, scope)
 
 
 def _evaluate(annotation: Any, namespace: dict[str, Any]) -> Any:
@@ -54,18 +62,18 @@ def _evaluate(annotation: Any, namespace: dict[str, Any]) -> Any:
     return typing.get_type_hints(holder, namespace, {}, include_extras=True)["value"]
 
 
-def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) -> Converter:  # noqa: C901, PLR0911
+def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Converter:  # noqa: C901, PLR0911
     def select(inner: Any) -> Converter:
-        return _select(inner, namespace, variables)
+        return _select(inner, namespace, scope)
 
     origin = typing.get_origin(annotation) or annotation
     arguments = typing.get_args(annotation)
     if origin is None:
         return SCALARS[type(None)]
     if isinstance(origin, (str, typing.ForwardRef)):  # A recursive alias refers to itself.
-        return Deferred(lambda: converter_for(origin, namespace, variables))
+        return Deferred(lambda: converter_for(origin, namespace, scope))
     if isinstance(origin, typing.TypeVar):
-        return variables.get(origin, Untyped())
+        return scope.variables.get(origin, Untyped())
     if arguments and _name_of(origin) in QUALIFIERS and origin.__module__.startswith("typing"):
         return select(arguments[0])
 
@@ -78,7 +86,7 @@ def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) ->
     if hasattr(origin, "__supertype__"):  # `NewType`
         return select(origin.__supertype__)
     if type(origin).__name__ == "TypeAliasType":
-        bound = dict(zip(origin.__type_params__, map(select, arguments)))
+        bound = scope._replace(variables=dict(zip(origin.__type_params__, map(select, arguments))))
         return Deferred(lambda: converter_for(origin.__value__, _namespace_of(origin), bound))
 
     if not isinstance(origin, type) or origin in (Any, object):
@@ -89,10 +97,11 @@ def _select(annotation: Any, namespace: dict[str, Any], variables: Variables) ->
         return Items(select(arguments[0]) if arguments else Untyped(), COLLECTIONS[origin])
     if origin in MAPPINGS:
         return Dictionary(*map(select, arguments)) if len(arguments) == 2 else Dictionary(Untyped(), Untyped())
-    return _for_class(origin, dict(zip(getattr(origin, "__parameters__", ()), map(select, arguments))))
+    variables = dict(zip(getattr(origin, "__parameters__", ()), map(select, arguments)))
+    return _for_class(origin, scope._replace(variables=variables))
 
 
-def _for_class(kind: Any, variables: Variables) -> Converter:  # noqa: PLR0911
+def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: PLR0911
     if kind in SCALARS:
         return SCALARS[kind]
     if issubclass(kind, PurePath):
@@ -102,21 +111,21 @@ def _for_class(kind: Any, variables: Variables) -> Converter:  # noqa: PLR0911
     if is_model(kind):
         return Model(kind)
     if hasattr(kind, "__dataclass_fields__"):
-        return Record(kind, lambda: _dataclass_fields(kind, variables))
+        return Dataclass(kind, lambda: _dataclass_fields(kind, scope), constructs=scope.constructs)
     if hasattr(kind, "__required_keys__"):
-        return Record(kind, lambda: _typed_dict_fields(kind, variables))
+        return Record(kind, lambda: _typed_dict_fields(kind, scope))
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):
         tuple_class: Any = kind
         return Deferred(
-            lambda: FixedTuple([_member(tuple_class, name, variables) for name in tuple_class._fields], tuple_class._make)
+            lambda: FixedTuple([_member(tuple_class, name, scope) for name in tuple_class._fields], tuple_class._make)
         )
     return Untyped("use a dataclass or a pydantic model, or pass `encode` to the client")
 
 
-def _dataclass_fields(kind: Any, variables: Variables) -> dict[str, Field]:
+def _dataclass_fields(kind: Any, scope: Scope) -> dict[str, Field]:
     fields = {}
     for field in dataclasses.fields(kind):
-        converter = _member(kind, field.name, variables)
+        converter = _member(kind, field.name, scope)
         has_default = field.default is not dataclasses.MISSING or field.default_factory is not dataclasses.MISSING
         if field.default is None:
             converter = Nullable(converter)
@@ -124,16 +133,16 @@ def _dataclass_fields(kind: Any, variables: Variables) -> dict[str, Field]:
     return fields
 
 
-def _typed_dict_fields(kind: Any, variables: Variables) -> dict[str, Field]:
+def _typed_dict_fields(kind: Any, scope: Scope) -> dict[str, Field]:
     fields = {}
     for name, annotation in own_annotations(kind).items():
         # `__required_keys__` ignores the qualifiers in postponed annotations.
         is_required = name in kind.__required_keys__ and "NotRequired[" not in getattr(annotation, "__forward_arg__", "")
-        fields[name] = Field(converter_for(annotation, _namespace_of(kind), variables), is_required)
+        fields[name] = Field(converter_for(annotation, _namespace_of(kind), scope), is_required)
     return fields
 
 
-def _member(kind: type, name: str, variables: Variables) -> Converter:
+def _member(kind: type, name: str, scope: Scope) -> Converter:
     """Returns the converter for an attribute, whose annotation may be in a base class from another module."""
     for owner in kind.__mro__:
         annotations = own_annotations(owner)
@@ -141,7 +150,7 @@ def _member(kind: type, name: str, variables: Variables) -> Converter:
             nested = {key: value for key, value in vars(owner).items() if isinstance(value, type)}
             parameters = {parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())}
             namespace = {**_namespace_of(owner), owner.__name__: owner, **nested, **parameters}
-            return converter_for(annotations[name], namespace, variables)
+            return converter_for(annotations[name], namespace, scope)
     return Untyped()
 
 

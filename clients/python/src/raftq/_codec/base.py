@@ -6,15 +6,16 @@ import base64
 import datetime
 import decimal
 import enum
+import math
 import pathlib
 import re
 import reprlib
 import uuid
+from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, Protocol
+from typing import Any
 
-#: Converts a value of an undeclared type to JSON, or raises an exception.
-Plain = Callable[[Any], Any]
+from .plain import LEAVES, json_copy
 
 # Before Python 3.11, `fromisoformat` accepts only three or six fractional digits.
 FRACTION = re.compile(r"\.(\d+)")
@@ -36,13 +37,48 @@ class Mismatch(TypeError):
     def expected(what: str, value: object) -> Mismatch:
         return Mismatch(f"expected {what}, not {type(value).__name__} {reprlib.repr(value)}")
 
+    @staticmethod
+    def changed(value: object, rebuilt: object) -> Mismatch:
+        return Mismatch(f"{type(value).__name__} {reprlib.repr(value)} would arrive as {reprlib.repr(rebuilt)}")
 
-class Converter(Protocol):
-    """Converts the values of one annotation. Both methods raise `Mismatch`."""
+    def inside(self, step: str) -> Mismatch:
+        """Returns this mismatch as one of the enclosing value."""
+        return Mismatch(self.problem, step + self.path)
 
-    def encode(self, value: Any, plain: Plain) -> Any: ...
 
+class Encoding:
+    """What the converters learn about one argument or result while they encode it, so that nothing walks it again."""
+
+    def __init__(self, default: Callable[[Any], Any] | None = None) -> None:
+        #: The client's `encode`, for the parts that have no annotation.
+        self.default = default
+        #: Whether the JSON form is not the value itself, so that the receiver must rebuild it.
+        self.needs_annotation = False
+        self.may_have_unset_fields = False
+
+
+class Converter(ABC):
+    """Converts the values of one annotation. All methods raise `Mismatch`."""
+
+    #: The types whose values are their own JSON form. A container skips the call for those.
+    unchanged_types: frozenset[type] = frozenset()
+
+    @abstractmethod
+    def encode(self, value: Any, encoding: Encoding) -> Any:
+        """Returns a JSON form that shares nothing mutable with `value`, and from which `decode` builds an equal value."""
+
+    @abstractmethod
     def decode(self, data: Any) -> Any: ...
+
+    def encode_all(self, values: list[Any], encoding: Encoding) -> list[Any]:
+        unchanged_types = self.unchanged_types
+        items = []
+        try:
+            for value in values:
+                items.append(value if type(value) in unchanged_types else self.encode(value, encoding))
+        except Mismatch as error:
+            raise error.inside(f"[{len(items)}]") from None
+        return items
 
 
 def at(step: str, convert: Callable[..., Any], *args: Any) -> Any:
@@ -50,18 +86,20 @@ def at(step: str, convert: Callable[..., Any], *args: Any) -> Any:
     try:
         return convert(*args)
     except Mismatch as error:
-        raise Mismatch(error.problem, step + error.path) from None
+        raise error.inside(step) from None
 
 
-class Untyped:
+class Untyped(Converter):
     """Passes JSON through, for a missing or unsupported annotation. `hint` explains how to send other values."""
+
+    unchanged_types = LEAVES
 
     def __init__(self, hint: str = "declare its type in an annotation") -> None:
         self._hint = hint
 
-    def encode(self, value: Any, plain: Plain) -> Any:
+    def encode(self, value: Any, encoding: Encoding) -> Any:
         try:
-            return plain(value)
+            return json_copy(value, encoding.default)
         except TypeError as error:
             raise Mismatch(f"{error}; {self._hint}") from None
 
@@ -69,29 +107,43 @@ class Untyped:
         return data
 
 
-class Unresolved:
+class Unresolved(Converter):
     """Rejects all values, because the annotation can't be evaluated."""
 
     def __init__(self, annotation: object, cause: Exception) -> None:
         self._problem = f"cannot evaluate the annotation {annotation!r}: {cause}; define or import its types at module level"
 
-    def encode(self, value: Any, plain: Plain) -> Any:
+    def encode(self, value: Any, encoding: Encoding) -> Any:
         raise Mismatch(self._problem)
 
     def decode(self, data: Any) -> Any:
         raise Mismatch(self._problem)
 
 
-class Scalar:
-    """A type whose JSON form is a single value. `write` and `read` raise `TypeError` or `ValueError` for other values."""
+class Scalar(Converter):
+    """A type whose JSON form is a single value. `write` and `read` raise `TypeError` or `ValueError` for other values.
 
-    def __init__(self, name: str, write: Callable[[Any], Any], read: Callable[[Any], Any]) -> None:
+    The values of the class `lossless` always come back equal. Any other value is read back and compared.
+    """
+
+    def __init__(self, name: str, write: Callable[[Any], Any], read: Callable[[Any], Any], lossless: type | None = None) -> None:
         self._name = name
         self._write = write
         self._read = read
+        self._lossless = lossless
+        self.unchanged_types = frozenset(kind for kind in LEAVES if kind is lossless)
 
-    def encode(self, value: Any, plain: Plain) -> Any:
-        return self._convert(self._write, value)
+    def encode(self, value: Any, encoding: Encoding) -> Any:
+        data = self._convert(self._write, value)
+        if type(value) is not self._lossless:
+            data = self._convert(json_copy, data)
+            rebuilt = self.decode(data)
+            if rebuilt != value:
+                raise Mismatch.changed(value, rebuilt)
+            encoding.needs_annotation |= type(rebuilt) is not type(data)
+        elif data is not value:
+            encoding.needs_annotation = True
+        return data
 
     def decode(self, data: Any) -> Any:
         return self._convert(self._read, data)
@@ -103,13 +155,28 @@ class Scalar:
             raise Mismatch.expected(self._name, value) from None
 
 
+class Float(Scalar):
+    """Has a shortcut, because numbers are too common to read each one back."""
+
+    def __init__(self) -> None:
+        super().__init__("float", _number, lambda data: float(_number(data)))
+
+    def encode(self, value: Any, encoding: Encoding) -> Any:
+        if type(value) is float and math.isfinite(value):
+            return value
+        if isinstance(value, float) and not math.isfinite(value):
+            raise Mismatch(f"{value} is not valid JSON")
+        return super().encode(value, Encoding())
+
+
 def enumeration(kind: type[enum.Enum]) -> Scalar:
     """Represents a member by its value."""
 
     def read(data: Any) -> enum.Enum:
         return kind(tuple(data) if isinstance(data, list) else data)
 
-    return Scalar(kind.__name__, lambda value: kind(value).value, read)
+    is_simple = all(type(member.value) in LEAVES for member in kind.__members__.values())
+    return Scalar(kind.__name__, lambda value: kind(value).value, read, kind if is_simple else None)
 
 
 def file_path(kind: type[pathlib.PurePath]) -> Scalar:
@@ -171,25 +238,31 @@ def _read_bytes(data: Any) -> Any:
 
 
 def _plain(name: str, kind: type) -> Scalar:
-    return Scalar(name, lambda value: _only(value, kind), lambda data: _only(data, kind))
+    return Scalar(name, lambda value: _only(value, kind), lambda data: _only(data, kind), kind)
 
 
 SCALARS: dict[Any, Scalar] = {
     type(None): _plain("None", type(None)),
     bool: _plain("bool", bool),
     str: _plain("str", str),
-    bytes: Scalar("bytes", _write_bytes, _read_bytes),
-    int: Scalar("int", lambda value: _only(value, int, but=bool), _read_int),
-    float: Scalar("float", _number, lambda data: float(_number(data))),
+    bytes: Scalar("bytes", _write_bytes, _read_bytes, bytes),
+    int: Scalar("int", lambda value: _only(value, int, but=bool), _read_int, int),
+    float: Float(),
     decimal.Decimal: Scalar(
         "Decimal",
         lambda value: str(_only(value, decimal.Decimal, int, but=bool)),
         lambda data: decimal.Decimal(str(_only(data, str, int, float, but=bool))),
+        decimal.Decimal,
     ),
-    uuid.UUID: Scalar("UUID", lambda value: str(_only(value, uuid.UUID)), lambda data: uuid.UUID(_only(data, str))),
-    datetime.datetime: Scalar("datetime", lambda value: _only(value, datetime.datetime).isoformat(), _read_datetime),
+    uuid.UUID: Scalar("UUID", lambda value: str(_only(value, uuid.UUID)), lambda data: uuid.UUID(_only(data, str)), uuid.UUID),
+    datetime.datetime: Scalar(
+        "datetime", lambda value: _only(value, datetime.datetime).isoformat(), _read_datetime, datetime.datetime
+    ),
     datetime.date: Scalar(
-        "date", lambda value: _only(value, datetime.date, but=datetime.datetime).isoformat(), datetime.date.fromisoformat
+        "date",
+        lambda value: _only(value, datetime.date, but=datetime.datetime).isoformat(),
+        datetime.date.fromisoformat,
+        datetime.date,
     ),
     datetime.time: Scalar(
         "time", lambda value: _only(value, datetime.time).isoformat(), lambda data: datetime.time.fromisoformat(_iso(data))

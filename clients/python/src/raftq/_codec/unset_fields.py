@@ -5,24 +5,24 @@ Omitting those fields instead would change derived unique keys, and the worker w
 
 from __future__ import annotations
 
-import functools
-import logging
-from collections.abc import Iterator
 from typing import Any
 
-from .parts import is_model, walk
-
-log = logging.getLogger("raftq")
+from .parts import is_model, parts_of
+from .plain import LEAVES
 
 #: The paths of models, by the comma-separated names of their unset fields. The models in a long list usually share those names.
 UnsetFields = dict[str, list[str]]
 
 
 def collect(value: Any) -> UnsetFields:
+    groups: dict[tuple[Any, frozenset[str]], list[str]] = {}
+    for path, model in _models(value).items():
+        groups.setdefault((type(model), frozenset(model.__pydantic_fields_set__)), []).append(path)
+
     paths: UnsetFields = {}
-    for path, model in _models(value):
-        if names := _unset_names(model):
-            paths.setdefault(",".join(names), []).append(path)
+    for (kind, set_names), group in groups.items():
+        if names := ",".join(name for name in kind.model_fields if name not in set_names):
+            paths.setdefault(names, []).extend(group)
 
     # The order of a set differs between processes.
     return {names: sorted(paths[names]) for names in sorted(paths)}
@@ -30,25 +30,28 @@ def collect(value: Any) -> UnsetFields:
 
 def restore(rebuilt: Any, unset: UnsetFields) -> None:
     names_by_path = {path: names.split(",") for names, paths in unset.items() for path in paths}
-    for path, model in _models(rebuilt):
+    for path, model in _models(rebuilt).items():
         model.model_fields_set.difference_update(names_by_path.get(path, ()))
 
 
-def warn_if_any(value: Any, role: str) -> None:
-    """Warns of the unset fields of a value whose released format has no place for them."""
-    for _, model in _models(value):
-        if _unset_names(model):
-            warn_once(type(model).__qualname__, f"as {role}, all of its fields count as set; if that matters, send a dictionary")
+def _models(value: Any) -> dict[str, Any]:
+    """Returns the models inside a value by their paths."""
+    models: dict[str, Any] = {}
+    ancestors: set[int] = set()
+    leaves: set[type] = set(LEAVES)
 
+    def visit(part: Any, path: str) -> None:
+        parts = parts_of(type(part))
+        if parts is None:
+            leaves.add(type(part))
+        elif id(part) not in ancestors:  # A field that is excluded from the JSON form can refer back to its owner.
+            if is_model(type(part)):
+                models[path] = part
+            ancestors.add(id(part))
+            for key, inner in parts(part):
+                if type(inner) not in leaves:
+                    visit(inner, f"{path}/{key}")
+            ancestors.remove(id(part))
 
-@functools.lru_cache(1024)
-def warn_once(model: str, difference: str) -> None:
-    log.warning("the model %s will not arrive unchanged: %s", model, difference)
-
-
-def _models(value: Any) -> Iterator[tuple[str, Any]]:
-    return ((path, part) for path, part in walk(value) if is_model(type(part)))
-
-
-def _unset_names(model: Any) -> list[str]:
-    return [name for name in type(model).model_fields if name not in model.model_fields_set]
+    visit(value, "")
+    return models

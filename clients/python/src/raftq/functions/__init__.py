@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import functools
 import inspect
-import json
 import os
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
@@ -23,8 +22,8 @@ from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
 from .. import _results
+from .._codec.plain import json_copy
 from .._introspection import signature
-from .._wire.request import encoder
 from ..errors import NotFound, ResultDiscarded
 from ..job import SETTLED, continuation_of
 from ..spec import FunctionOptions, Spec
@@ -42,7 +41,7 @@ from .naming import job_name, qualified_name, unimportable_reason
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
 from .schedules import FIELDS, schedule
-from .values import FunctionValues
+from .values import RESULT, FunctionValues
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -107,7 +106,7 @@ class Function(Generic[P, T]):
         self.options: Mapping[str, Any] = function_options.validate(options)
         self.client = client
         self.body = body
-        self._values: FunctionValues = origin[0]._values if origin else FunctionValues(body, client.functions.plain)  # noqa: SLF001
+        self._values: FunctionValues = origin[0]._values if origin else FunctionValues(body, client.functions.encode)  # noqa: SLF001
         self._declared: Mapping[str, Any] = origin[0]._declared if origin else self.options  # noqa: SLF001
 
         if "kind" in self.options:
@@ -124,8 +123,8 @@ class Function(Generic[P, T]):
     def delay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         """Submits a call, or raises `TypeError` if the arguments don't match the function's signature.
 
-        An argument that is valid JSON arrives as JSON, so a tuple arrives as a list. Other arguments, such as dataclasses, are
-        rebuilt from their annotations. To repeat a call safely, submit it with `using(idempotency_key=...)`.
+        Arguments are rebuilt from their annotations, and one that would not arrive equal also raises `TypeError`. Without an
+        annotation, a tuple arrives as a list. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
         spec = self.spec(*args, **kwargs)
         if function_options.retries_failed_call(self.options, spec):
@@ -178,7 +177,7 @@ class Function(Generic[P, T]):
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
-        arguments = self._values.encode_call(args, kwargs, is_keyed=self.options.get("idempotency_key") is not None)
+        arguments = self._values.encode_call(args, kwargs)
         call: dict[str, Any] = {"function": self.name, **arguments}
         function_options.write(self.options, call)
         return {"name": job_name(self.name), **self._job_options(), "kind": kind, "args": call}
@@ -216,6 +215,12 @@ class Function(Generic[P, T]):
             return self._values.decode_call(call, task)
         except (TypeError, ResultDiscarded) as error:
             raise Fail("invalid_args", f"{self.name}: {error}", retryable=False) from error
+
+    def _result(self, data: Any, *, is_typed: bool, kind: str | None) -> Any:
+        """Rebuilds the result of an op from its JSON form."""
+        if "kind" in self.options and kind == self.options["kind"]:
+            return self._values.decode_plain_kind(RESULT, data)
+        return self._values.decode_result(data) if is_typed else data
 
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
         """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
@@ -273,8 +278,7 @@ class ChildCall(ChildJob[T]):
 
     def rebuild(self, data: Any, is_typed: bool) -> T:
         """Converts the JSON form of the call's result."""
-        is_converted = is_typed or "kind" in self._function.options
-        return cast("T", self._function._values.decode_result(data) if is_converted else data)  # noqa: SLF001
+        return cast("T", self._function._result(data, is_typed=is_typed, kind=self.spec.get("kind")))  # noqa: SLF001
 
     def _continuation_spec(self, task: Task) -> Mapping[str, Any]:
         function = self._function
@@ -353,7 +357,7 @@ class FunctionRegistry:
     def __init__(self, client: Client, encode: Callable[[Any], Any] | None, application: Application | None = None) -> None:
         self.client = client
         self.application = application or Application(None, None)
-        self._encode = encoder(encode)
+        self.encode = encode
         self._aio: aio.Client | None = None
         self._known: dict[str, Function[..., Any]] = {}
         #: The names of the functions that serve plain kinds, by kind.
@@ -418,12 +422,12 @@ class FunctionRegistry:
         return hook
 
     def plain(self, value: Any) -> Any:
-        """Returns a copy of `value` after a JSON round trip. Raises `TypeError` or `ValueError` if it is not serializable."""
-        return json.loads(self._encode(value))
+        """Returns a copy of `value` after a JSON round trip. Raises `TypeError` if that would change it."""
+        return json_copy(value, self.encode)
 
     def result_codec(self, function: Callable[..., Any]) -> FunctionValues:
         """Returns the converters for the function of a step."""
-        return FunctionValues(function, self.plain)
+        return FunctionValues(function, self.encode)
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
         """Waits for the result of `job` without blocking the event loop."""
@@ -458,9 +462,7 @@ class FunctionRegistry:
     def rebuild_result(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
         """Rebuilds the result of an op from its JSON form. Returns that form if the op's function is not registered."""
         function = self.find(op.get("kind", ""), op.get("args"))
-        if function is None or not (is_typed or op["kind"] in self._plain_kinds):
-            return data
-        return function._values.decode_result(data)  # noqa: SLF001
+        return data if function is None else function._result(data, is_typed=is_typed, kind=op["kind"])  # noqa: SLF001
 
     def may_rebuild(self, stored: Any) -> bool:
         """Returns whether `rebuild_result` could change a stored result, depending on its op."""
@@ -569,7 +571,7 @@ def _stored_result(function: Function[..., Any], call: function_options.Invocati
     values = function._values  # noqa: SLF001
     try:
         if task.kind == function.options.get("kind"):
-            return values.encode_unmarked_result(task.result)
+            return values.encode_plain_kind(RESULT, task.result)
         return None if task.result is None else values.encode_result(task.result)
     except Exception as error:
         if "hands_on" in call:  # The next chain step must not run without this result.

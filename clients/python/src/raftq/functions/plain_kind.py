@@ -31,7 +31,7 @@ def payload_of(values: FunctionValues, signature: inspect.Signature | None, args
         args, kwargs = bound.args, bound.kwargs
     if kwargs or len(args) > 1:
         raise TypeError("cannot submit a job of a plain kind with several arguments: pass only the payload")
-    return values.encode_argument(0, args[0]) if args else None
+    return values.encode_plain_kind(0, args[0]) if args else None
 
 
 def arguments(values: FunctionValues, signature: inspect.Signature | None, task: Task) -> list[Any]:
@@ -39,7 +39,7 @@ def arguments(values: FunctionValues, signature: inspect.Signature | None, task:
     payload = task.body if task.args is None else task.args
     if signature is not None and (not signature.parameters or (payload is None and _accepts(signature))):
         return []
-    return [values.decode_argument(0, payload)]
+    return [values.decode_plain_kind(0, payload)]
 
 
 def _accepts(signature: inspect.Signature, *args: object) -> bool:

@@ -1,21 +1,25 @@
 """Encodes and rebuilds the arguments and results of one function.
 
-A value that is valid JSON, possibly after the client's `encode`, travels unmarked and arrives as JSON. Any other value is encoded
-from its annotation and marked, and only marked values are rebuilt. A function with a plain kind shares its jobs with other
+A value that consists of JSON's own types is already what a direct call would receive, so it travels as it is. Any other value is
+encoded by its annotation, and is marked if the receiver must rebuild it. A function with a plain kind shares its jobs with other
 languages, so its values are never marked and always rebuilt.
 """
 
 from __future__ import annotations
 
+import enum
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Union
 
 from .. import _results
 from .._codec import unset_fields
+from .._codec.parts import types_in
+from .._codec.plain import NotExactJson, exact_copy, json_copy
 from .._introspection import signature
+from .._wire.request import to_json
 from ..worker.task import Task
 from .options import Invocation, arguments
 
@@ -25,39 +29,40 @@ if TYPE_CHECKING:
 Parameter = inspect.Parameter
 
 VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
-RESULT = "return"
+#: The position or the keyword of an argument, or else `RESULT`.
+Slot = Union[int, str, None]
+RESULT: Final = None
+
+
+class Encoded(NamedTuple):
+    data: Any
+    #: Whether the receiver must rebuild the value from its annotation.
+    is_typed: bool = False
+    may_have_unset_fields: bool = False
 
 
 class FunctionValues:
     """The converters of one function. Annotations are evaluated on first use, after their module has finished loading."""
 
-    def __init__(self, body: Callable[..., Any], plain: Callable[[Any], Any]) -> None:
+    def __init__(self, body: Callable[..., Any], default: Callable[[Any], Any] | None) -> None:
+        """`default` is the client's `encode`."""
         self._body = body
-        self._plain = plain
-        self._converters: dict[str, Converter] = {}
+        self._default = default
+        self._converters: dict[tuple[str, bool], Converter] = {}
 
-    def encode_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], *, is_keyed: bool = False) -> dict[str, Any]:
+    def encode_call(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
         """Returns a copy of the arguments for an invocation. `typed` lists the positions and keywords of the marked values."""
-        with suppress(TypeError):
-            call: dict[str, Any] = self._plain({"args": args, "kwargs": kwargs})
-            return call
+        values: dict[int | str, Any] = dict([*enumerate(args), *kwargs.items()])
+        encoded = {slot: self._encode(slot, value) for slot, value in values.items()}
+        call: dict[str, Any] = {
+            "args": [encoded[position].data for position in range(len(args))],
+            "kwargs": {name: encoded[name].data for name in kwargs},
+        }
 
-        typed: dict[int | str, Any] = {}
-
-        def encode(slot: int | str, value: Any) -> Any:
-            with suppress(TypeError):
-                return self._plain(value)
-            typed[slot] = value
-            return self._encode(self._parameter(slot), value)
-
-        positional = [encode(position, value) for position, value in enumerate(args)]
-        keywords = {name: encode(name, value) for name, value in kwargs.items()}
-        call = {"args": positional, "kwargs": keywords, "typed": list(typed)}
-
-        if is_keyed:  # Every try of an idempotency key must have the same bytes, even across an upgrade.
-            unset_fields.warn_if_any(typed, "an argument of a call with an idempotency key")
-        elif unset := unset_fields.collect(typed):
-            call["unset"] = unset
+        if typed := [slot for slot in values if encoded[slot].is_typed]:
+            call["typed"] = typed
+            if unset := unset_fields.collect({slot: values[slot] for slot in typed if encoded[slot].may_have_unset_fields}):
+                call["unset"] = unset
         return call
 
     def decode_call(self, call: Invocation, task: Task) -> tuple[list[Any], dict[str, Any]]:
@@ -71,56 +76,85 @@ class FunctionValues:
         if not typed:
             return args, kwargs
 
-        args = [self.decode_argument(position, data) if position in typed else data for position, data in enumerate(args)]
-        kwargs = {name: self.decode_argument(name, data) if name in typed else data for name, data in kwargs.items()}
+        args = [self._decode(position, data) if position in typed else data for position, data in enumerate(args)]
+        kwargs = {name: self._decode(name, data) if name in typed else data for name, data in kwargs.items()}
         if "unset" in call:
             unset_fields.restore(dict([*enumerate(args), *kwargs.items()]), call["unset"])
         return args, kwargs
 
-    def encode_argument(self, slot: int | str, value: Any) -> Any:
-        data = self._encode(self._parameter(slot), value)
-        unset_fields.warn_if_any(value, "the payload of a plain kind")
-        return data
-
-    def decode_argument(self, slot: int | str, data: Any) -> Any:
-        return self._decode(self._parameter(slot), data)
-
     def encode_result(self, value: Any) -> Any:
-        """Returns the result to store, which is marked unless it is valid JSON."""
-        try:
-            return self._plain(value)
-        except TypeError:
-            return _results.typed(self.encode_unmarked_result(value))
-
-    def encode_unmarked_result(self, value: Any) -> Any:
-        data = self._encode(RESULT, value)
-        unset_fields.warn_if_any(value, "a result")
-        return data
+        """Returns the result to store, which is marked if it must be rebuilt."""
+        encoded = self._encode(RESULT, value)
+        if _results.is_marked(encoded.data):  # Without a marker of its own, the result would be taken for a marker.
+            return _results.typed(self._convert(RESULT, value, is_plain_kind=False).data)
+        return _results.typed(encoded.data) if encoded.is_typed else encoded.data
 
     def decode_result(self, data: Any) -> Any:
         return self._decode(RESULT, data)
 
-    def _encode(self, name: str, value: Any) -> Any:
-        return self._plain(self._convert(name, "encode", lambda converter: converter.encode(value, self._plain)))
+    def encode_plain_kind(self, slot: Slot, value: Any) -> Any:
+        """Encodes the payload or the result of a plain kind."""
+        return self._convert(slot, value, is_plain_kind=True).data
 
-    def _decode(self, name: str, data: Any) -> Any:
-        return self._convert(name, "decode", lambda converter: converter.decode(data))
+    def decode_plain_kind(self, slot: Slot, data: Any) -> Any:
+        return self._decode(slot, data, is_plain_kind=True)
 
-    def _convert(self, name: str, verb: str, convert: Callable[[Converter], Any]) -> Any:
-        # Most programs pass only JSON, and these imports would slow the startup of every worker process.
-        from .._codec.annotations import converter_for  # noqa: PLC0415
+    def _encode(self, slot: Slot, value: Any) -> Encoded:
+        with suppress(NotExactJson):
+            return Encoded(exact_copy(value))
+        if self._default is not None and not _is_serializable(value):
+            with suppress(TypeError):
+                return Encoded(json_copy(value, self._default))
+
+        try:
+            return self._convert(slot, value, is_plain_kind=False)
+        except TypeError:
+            # An annotation that is wrong, or exists only for type checkers, is no reason to reject what arrives intact.
+            with suppress(TypeError):
+                data = json_copy(value)
+                if self._is_intact(slot, value, data):
+                    return Encoded(data)
+            raise
+
+    def _is_intact(self, slot: Slot, value: Any, data: Any) -> bool:
+        from .._codec.base import Unresolved  # noqa: PLC0415
+
+        if any(issubclass(kind, (enum.Enum, tuple)) and kind is not tuple for kind in types_in([value])):
+            return False
+        return bool(data == value) or isinstance(self._converter(slot, is_plain_kind=False), Unresolved)
+
+    def _convert(self, slot: Slot, value: Any, *, is_plain_kind: bool) -> Encoded:
+        # Most programs pass only JSON, and the converters' imports would slow the startup of every worker process.
+        from .._codec.base import Encoding, Mismatch  # noqa: PLC0415
+
+        encoding = Encoding(self._default)
+        try:
+            data = self._converter(slot, is_plain_kind=is_plain_kind).encode(value, encoding)
+        except (Mismatch, RecursionError) as error:
+            raise TypeError(f"cannot encode {self._describe(slot)} as JSON: {error}") from None
+        return Encoded(data, encoding.needs_annotation, encoding.may_have_unset_fields)
+
+    def _decode(self, slot: Slot, data: Any, *, is_plain_kind: bool = False) -> Any:
         from .._codec.base import Mismatch  # noqa: PLC0415
 
-        if name not in self._converters:
-            parameter = self._signature.parameters.get(name)
-            declared = self._signature.return_annotation if name == RESULT else Parameter.empty
-            self._converters[name] = converter_for(parameter.annotation if parameter else declared, self._namespace)
         try:
-            return convert(self._converters[name])
+            return self._converter(slot, is_plain_kind=is_plain_kind).decode(data)
         except Mismatch as error:
-            subject = "the result" if name == RESULT else f"the argument {name}"
-            direction = "as" if verb == "encode" else "from"
-            raise TypeError(f"cannot {verb} {subject} {direction} JSON: {error}") from None
+            raise TypeError(f"cannot decode {self._describe(slot)} from JSON: {error}") from None
+
+    def _converter(self, slot: Slot, *, is_plain_kind: bool) -> Converter:
+        from .._codec.annotations import Scope, converter_for  # noqa: PLC0415
+
+        name = "return" if slot is RESULT else self._parameter(slot)
+        if (name, is_plain_kind) not in self._converters:
+            parameter = self._signature.parameters.get(name)
+            declared = self._signature.return_annotation if slot is RESULT else Parameter.empty
+            annotation = parameter.annotation if parameter else declared
+            self._converters[name, is_plain_kind] = converter_for(annotation, self._namespace, Scope(constructs=is_plain_kind))
+        return self._converters[name, is_plain_kind]
+
+    def _describe(self, slot: Slot) -> str:
+        return "the result" if slot is RESULT else f"the argument {self._parameter(slot)}"
 
     def _parameter(self, slot: int | str) -> str:
         """Returns the name of the parameter that receives an argument."""
@@ -152,3 +186,11 @@ class FunctionValues:
         if isinstance(body, functools.partial):
             body = inspect.unwrap(body.func)
         return getattr(body, "__globals__", {})
+
+
+def _is_serializable(value: Any) -> bool:
+    try:
+        to_json(value)
+    except (TypeError, ValueError):
+        return False
+    return True

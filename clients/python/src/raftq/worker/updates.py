@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
+from .._codec.plain import json_copy
 from .._transport.clock import now
 from .._wire.request import to_json
 from .error_text import ERROR_BYTES_MAX, head
@@ -61,7 +62,7 @@ class TaskUpdates(WorkflowMethods):
 
     def checkpoint(self, value: Any) -> None:
         """Saves up to 341 KiB of JSON for the next attempt's `task.job["checkpoint"]`. Drops a larger value with a warning."""
-        self._keep("checkpoint", value, self.tell)
+        self._keep("checkpoint", json_copy(value), self.tell)
 
     def log(self, text: object) -> None:
         """Appends a line to the job's log."""
