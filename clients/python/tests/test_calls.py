@@ -155,6 +155,6 @@ def test_user_with_line_break_is_rejected(mock: Mock) -> None:
 
 
 def test_submit_with_invalid_json_sends_nothing(mock: Mock) -> None:
-    with pytest.raises(ValueError, match="JSON"):
+    with pytest.raises(TypeError, match="JSON"):
         raftq.Client(mock.address).submit(kind="x", args=float("nan"))
     assert json.dumps(mock.requests) == "[]"

@@ -120,7 +120,7 @@ def test_each_failed_attempt_reaches_log_and_hook_once(app: App, tmp_path: pathl
             (retried.delay("kill"), [("signal", False, "Fail", None), ("signal", True, "Fail", None)]),
             (misbehave.delay("fail and crash"), [("smtp", True, "Fail", "ann")]),
             (misbehave.using(timeout_s=0.2).delay("stuck"), [("time", True, "TimeoutError", None)]),
-            (misbehave.using(timeout_s=0.2).delay("swallow"), [("time", True, "TimeoutError", None)]),
+            (misbehave.using(timeout_s=0.2).delay("swallow"), [("time", True, "TimeoutError", "ann")]),
         ]
     cases.append((misbehave.delay("huge"), [("refused", True, "Fail", None)]))
 

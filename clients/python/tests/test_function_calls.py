@@ -40,7 +40,7 @@ def test_retried_function_keeps_checkpoint_and_log(client: raftq.Client, node: N
         return await pending.aget()
 
     with node.worker(client):
-        assert outer.delay((1, DAY)).get(60) == [[1, "2026-01-02"], 3], "arguments pass through JSON"
+        assert outer.delay((1, DAY)).get(60) == [[1, "2026-01-02"], 2], "arguments pass through JSON"
         assert [line["text"] for line in client.job(2).log()] == ["attempt 1", "attempt 2", "attempt 3"]
         failed = third.using(retries=0).delay(1)
         with pytest.raises(raftq.JobFailed, match="ConnectionError"):

@@ -31,7 +31,7 @@ def test_starting_worker_updates_schedule(node: Node) -> None:
         client.task("report", queue="mail", **cast("Any", timing))(lambda: None)
         sync_schedules(client, client.functions.schedules)
 
-    (schedule,) = client.schedules()
+    schedule = client.request("GET", "/v1/schedules/report")
     assert schedule["every_ms"] == 300_000
     assert schedule["spec"]["queue"] == "mail"
     assert schedule["spec"]["ops"][0]["kind"] == "python:report"

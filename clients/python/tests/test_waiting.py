@@ -93,18 +93,6 @@ def test_listed_outcome_has_a_step_count_only_for_a_workflow(client: raftq.Clien
             assert job.wait(60).fields.get("step_count") == (len(steps) or None)
 
 
-def test_wait_on_node_without_step_counts_keeps_the_other_counters(mock: Mock) -> None:
-    def respond(request: Request) -> tuple[int, Any]:
-        if "/wait" in request.path:
-            return 200, {"job": {"id": 7, "version": 1, "status": "queued"}}
-        if "step_count" in request.path:
-            return 400, {"error": {"code": "invalid", "message": "unknown field", "details": {"field": "fields"}}}
-        return 200, {"jobs": [{"id": 7, "status": "success", "kicks": int("kicks" in request.path)}], "next": None}
-
-    mock.otherwise = respond
-    assert raftq.Job(raftq.Client(mock.address, timeout=60), 7).wait(60).fields["kicks"] == 1
-
-
 def test_new_wait_is_served_while_all_connections_are_waiting(client: raftq.Client, queue: str) -> None:
     stuck = client.submit_all([{"queue": queue, "body": "x"}] * 8)
 

@@ -12,6 +12,7 @@ the load. An outcome has no deadline: it is sent even if the lease has run out l
 from __future__ import annotations
 
 import contextlib
+import json
 import logging
 import math
 import threading
@@ -24,6 +25,7 @@ from typing import Any, NamedTuple
 from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.session import Session, SessionClosed
+from .._wire.request import to_json
 from ..errors import ApiError, Error
 from ._queues import Inbox, get_within
 from .task import Fail, Task
@@ -415,6 +417,12 @@ class LeaseKeeper:
             return None
         if error["code"] in LEASE_LOST_CODES:
             return self._lose(task, error["message"])
+
+        # The job's own outcome is valid even if the job lacks the limit group that it tries to delay.
+        fields = json.loads(call.item) if call.ends else {}
+        if fields.pop("delay_limit", None) is not None:
+            log.warning("cannot delay the limit group of job %s, so only this job waits: %s", task.id, error["message"])
+            return self._outbox.append(LeaseCall(task, to_json(fields), ends=True))
 
         log.error("the cluster rejected a report for job %s: %s", task.id, error["message"])
         if not call.ends:
