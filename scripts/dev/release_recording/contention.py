@@ -89,7 +89,8 @@ class Contention:
             lease = {grant["job"]: grant["lease"]}
             if self.random.random() < 0.15:
                 # Exit code 128 is retried since level 7.
-                self.cluster.report(lease, "finish", outcome="failure", exit_code=self.random.choice([1, 128]))
+                exit_code = self.random.choice([1, 128])
+                self.cluster.report(lease, "finish", outcome="failure", fail_reason="exit_nonzero", exit_code=exit_code)
             else:
                 self.cluster.report(lease, "finish", outcome="success", result=grant["lease"])
 

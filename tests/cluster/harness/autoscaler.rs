@@ -22,7 +22,7 @@ pub fn revoke_autoscaler_lease(cluster: &Cluster, session: &Session) {
     let running = session.get("/v1/jobs?queue=raftq-runners&status=running&fields=ops").ok();
     for job in running["jobs"].as_array().expect("a list") {
         let worker = job["ops"][0]["worker"].as_str().expect("a running job has a worker");
-        let (code, printed) = Process::output(cluster, &["workers", "--forget", worker, "--force"]);
+        let (code, printed) = Process::output(cluster, &["worker", "evict", worker, "--force"]);
         assert_eq!(code, Some(0), "{printed}");
     }
 }

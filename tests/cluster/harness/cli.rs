@@ -1,6 +1,7 @@
 //! Runs the CLI to completion, directly or from a shell. [`Process`](super::Process) runs it in the background.
 
 use std::{
+    collections::BTreeMap,
     ffi::OsStr,
     path::Path,
     process::{Command, Stdio},
@@ -62,6 +63,12 @@ impl Cli {
         for (name, value) in variables {
             self.0.env(name, value);
         }
+        self
+    }
+
+    /// Replaces the whole environment.
+    pub fn only_env(mut self, variables: &BTreeMap<String, String>) -> Self {
+        self.0.env_clear().envs(variables);
         self
     }
 

@@ -13,9 +13,10 @@
 //! [`Cli`] runs the command line. The public modules contain the helpers for one subject each. A test file imports only
 //! from the harness, so a helper moves here when a second file needs it.
 //!
-//! Except for [`supervisor`] and [`log_replica`], the harness uses only public interfaces: the binary, its files, its HTTP
-//! API and its exit codes. Every wait polls with a deadline, and ports are checked before use. A child process is killed by
-//! PID when its owner is dropped. A failed test preserves its directory and prints the end of each log.
+//! Except for [`supervisor`], [`log_replica`] and [`log_tail`], the harness uses only public interfaces: the binary, its
+//! files, its HTTP API and its exit codes. Every wait polls with a deadline, and ports are checked before use. A child process
+//! is killed by PID when its owner is dropped. A failed test preserves its directory and prints the end of each
+//! log.
 
 mod cli;
 mod client;
@@ -39,16 +40,17 @@ mod worker;
 pub mod autoscaler;
 pub mod devices;
 pub mod docs;
+pub mod fixtures;
 pub mod jobs;
 pub mod joined;
 pub mod log_replica;
+pub mod log_tail;
 pub mod logs;
 pub mod machines;
 pub mod metrics;
 pub mod output;
 pub mod process_table;
 pub mod responses;
-pub mod rolling_upgrade;
 pub mod supervisor;
 pub mod tls;
 pub mod tokens;

@@ -1,77 +1,70 @@
-//! Work that an earlier release has finished does not run again, although its key was derived differently.
+//! Work that a release has finished does not run again, even if that release derived its key differently.
+//!
+//! `scripts/dev/release_recording/derived_keys.py` has the submissions.
 
-use std::fs;
-
-use crate::harness::{
-    BINARY, Cluster, RELEASE_0_13, RELEASE_0_14, bash, bash_ok, released_program, upgrade::restart_with,
+use std::{
+    collections::BTreeMap,
+    fs::{self, File},
 };
 
-/// A single job, a list and a table.
-const SUBMISSIONS: [&str; 3] =
-    ["--shell 'echo job >> runs'", "-g list --commands list", "-g table --table t.csv --shell 'echo row >> runs'"];
+use serde::Deserialize;
 
-#[test]
-fn resubmit_after_0_13_with_session_variables_repeats_nothing() {
-    let Some(released) = released_program(RELEASE_0_13) else { return };
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).set_program(Some(&released));
-    cluster.start_all();
-    cluster.settle();
-    bash_ok(&cluster, r"echo 'echo line >> runs' > list; printf 'n\n1\n2\n' > t.csv");
-    for arguments in SUBMISSIONS {
-        bash_ok(&cluster, &submit(&released.to_string_lossy(), arguments));
-    }
+use crate::harness::{Cli, CliOutput, Cluster, Session, fixtures::Archive, skip_unless_root};
 
-    restart_with(&cluster, cluster.node(1), None);
-    cluster.wait_for_newest_level();
-    for arguments in SUBMISSIONS {
-        let dry_run = bash(&cluster, &format!("{} --dry-run", submit(BINARY, arguments)));
-        let runs_nothing = dry_run.stderr.contains(" 0 new") || dry_run.stderr.contains("would keep");
-        assert!(runs_nothing, "{arguments}: {}", dry_run.combined());
-        bash_ok(&cluster, &submit(BINARY, arguments));
-    }
+/// The first level with `submit --once`.
+const ONCE_LEVEL: u32 = 4;
 
-    let runs = fs::read_to_string(cluster.directory().join("runs")).expect("the jobs have run");
-    assert_eq!(runs, "job\nline\nrow\nrow\n");
+#[derive(Clone, Deserialize)]
+struct Submission {
+    arguments: Vec<String>,
+    stdin: String,
+    environment: BTreeMap<String, String>,
+    /// The IDs that the released CLI printed.
+    jobs: Vec<u64>,
 }
 
 #[test]
-fn resubmit_keys_with_either_cli_before_and_after_upgrade_from_0_14_repeats_only_changes() {
-    let Some(released) = released_program(RELEASE_0_14) else { return };
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).set_program(Some(&released));
-    cluster.start_all();
-    cluster.settle();
-    cluster.wait_for_newest_level();
-    let old = released.to_string_lossy();
+fn resubmit_work_of_each_release_repeats_only_changes() {
+    let _lock = Archive::Busy.lock();
+    Archive::Busy.for_each_release(ONCE_LEVEL, |fixture| {
+        let cluster = fixture.start_cluster();
+        let session = Session::new(&cluster, "q");
+        let mut submissions = BTreeMap::<String, Submission>::deserialize(&fixture.answers["submissions"]).unwrap();
+        // The key of a keyed row covers its user, who was root in the recording.
+        submissions.retain(|_, submission| !submission.arguments.contains(&"--key".into()) || !skip_unless_root());
+        assert!(!submissions.is_empty());
 
-    // Each call returns what has run since the last one.
-    let run_script = |program: &str, version: u32| {
-        let east = format!(r#"{{"as": "east", "groups": ["sales", "gpu"], "shell": "echo east{version} >> runs"}}"#);
-        let sum = r#"{"as": "sum", "groups": ["sum"], "shell": "echo sum >> runs", "depends": [["group:sales", []]]}"#;
-        fs::write(cluster.directory().join("jobs"), format!("{east}\n{sum}\n")).expect("a file can be written");
+        for (name, submission) in &submissions {
+            let dry_run = submit(&cluster, submission, &["--dry-run"]);
+            let runs_nothing = dry_run.stderr.contains(" 0 new") || dry_run.stderr.contains("would keep");
+            assert!(runs_nothing, "{name}: {}", dry_run.combined());
+            assert_eq!(job_ids(&submit(&cluster, submission, &[])), submission.jobs, "{name}");
+        }
+        let next = session.submit(&session.task(1));
+        assert_eq!(next, fixture.last_job() + 1, "a resubmission has created a job");
 
-        bash_ok(&cluster, &format!(": > runs; {program} submit --wait --key as --file jobs"));
-        let table = "-g rows --key n --prune --table - --shell 'echo row >> runs'";
-        bash_ok(&cluster, &format!(r"printf 'n\n1\n' | {program} submit --wait {table}"));
-        bash_ok(&cluster, "cat runs").split_whitespace().collect::<Vec<_>>().join(" ")
-    };
-    let single = || bash_ok(&cluster, "raftq submit --wait -g single --key job -- true");
-
-    assert_eq!(run_script(&old, 1), "east1 sum row");
-    assert_eq!(run_script(BINARY, 1), "");
-    assert_eq!(run_script(BINARY, 2), "east2 sum");
-    let id = single();
-
-    restart_with(&cluster, cluster.node(1), None);
-    cluster.wait_for_newest_level();
-    assert_eq!(single(), id);
-    assert_eq!(run_script(BINARY, 2), "");
-    assert_eq!(run_script(&old, 3), "east3 sum");
-    assert_eq!(run_script(BINARY, 1), "east1 sum");
-    assert_eq!(run_script(&old, 1), "");
+        // The second job of the pipeline reads the first, so it must run again too.
+        if let Some(pipeline) = submissions.get("pipeline") {
+            let edited = Submission { stdin: pipeline.stdin.replace("east1", "east2"), ..pipeline.clone() };
+            assert_eq!(job_ids(&submit(&cluster, &edited, &[])), [next + 1, next + 2]);
+        }
+    });
 }
 
-fn submit(program: &str, arguments: &str) -> String {
-    format!("env CONDA_SHLVL=1 VSCODE_PID=7 {program} submit --once --env-inherit --wait {arguments}")
+/// Runs today's CLI with the recorded environment and directory, which are part of a derived key.
+fn submit(cluster: &Cluster, submission: &Submission, options: &[&str]) -> CliOutput {
+    let input = cluster.directory().join("stdin");
+    fs::write(&input, &submission.stdin).expect("a file can be written");
+
+    let servers = cluster.servers().join(",");
+    let mut arguments = vec!["--server", &servers, "submit"];
+    arguments.extend(options);
+    arguments.extend(submission.arguments.iter().map(String::as_str));
+
+    let cli = Cli::new(&arguments).only_env(&submission.environment).current_dir("/".as_ref());
+    cli.stdin(File::open(input).expect("the file exists").into()).run_ok()
+}
+
+fn job_ids(output: &CliOutput) -> Vec<u64> {
+    output.stdout.lines().map(|line| line.parse().expect("a job ID")).collect()
 }

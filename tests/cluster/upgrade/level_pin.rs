@@ -1,15 +1,15 @@
 //! Follows docs/operations/upgrades.md, under load: pins the feature level, upgrades, rolls back,
 //! upgrades again and removes the pin. No request may fail.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cli, Cluster, LATEST_RELEASE, Load, Node, Process, SETTLE,
+    BINARY, Cli, Cluster, LATEST_RELEASE, Load, Node, Process, SETTLE,
     docs::examples::{console_blocks, run_example},
-    eventually, released_program,
-    upgrade::restart_with,
+    eventually,
+    upgrade::{released_cluster, restart_with},
 };
 
 const PAGE: &str = "docs/operations/upgrades.md";
@@ -18,16 +18,10 @@ const PINNED_LEVEL: u64 = 15;
 
 #[test]
 fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
-    let Some(released) = released_program(LATEST_RELEASE) else { return };
-    let cluster = Cluster::builder().configure();
-    cluster.nodes.iter().for_each(|node| node.set_program(Some(&released)));
-    // The flag simulates a release whose newest level is the pinned level. Restarts omit the flag, so only the documented pin
-    // holds the level afterward.
-    let arguments = ["--init-if-new", "--feature-level-max", &PINNED_LEVEL.to_string()];
-    cluster.nodes.iter().for_each(|node| node.start_with(&arguments));
-    cluster.settle();
+    let Some((cluster, released)) = released_cluster(LATEST_RELEASE) else { return };
     is_at(&cluster, PINNED_LEVEL);
-    let load = load(&cluster);
+    let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "--queue", "old"]);
+    let load = load(&cluster, &released);
     let holder = cluster.node(2);
     page_says(&cluster, holder, "## Pin the feature level");
 
@@ -58,15 +52,19 @@ fn upgrade_and_rollback_with_pin_keep_the_feature_level() {
     assert_eq!(code, Some(0), "{stdout}");
 }
 
-/// Starts one client that submits jobs and another client that also waits for each job.
-fn load(cluster: &Cluster) -> [Load; 2] {
+/// Starts a client that submits jobs, and a CLI of each version that also waits for each job. The released CLI's jobs go
+/// to the released worker.
+fn load(cluster: &Cluster, released: &Path) -> [Load; 3] {
     let client = cluster.client();
     let servers = cluster.servers().join(",");
     let submit = Load::start(move || drop(client.post("/v1/jobs", &json!({"sleep": 0})).ok()));
-    let run = Load::start(move || {
-        Cli::new(&["--server", &servers, "submit", "--wait", "--", "true"]).run_ok();
-    });
-    [submit, run]
+    let run = |program: PathBuf, queue: &'static str| {
+        let servers = servers.clone();
+        Load::start(move || {
+            Cli::of_program(&program, &["submit", "--queue", queue, "--wait", "--", "true"]).servers(&servers).run_ok();
+        })
+    };
+    [submit, run(BINARY.into(), "default"), run(released.into(), "old")]
 }
 
 /// Runs the first command block below `heading`, adapted to this node's paths.

@@ -1,11 +1,12 @@
 //! Rolling upgrades, and data and logs that releases have stored.
 
+mod busy_clusters;
 mod derived_keys;
 mod level_pin;
 mod log_replay;
-mod older_releases;
 mod released;
 mod rolling;
 mod row_comparison;
+mod served_levels;
 mod unbootable_data;
 mod workflows;

@@ -1,158 +1,138 @@
 //! Verifies that this version can open the data of every release: its data directories after SIGKILL, and its backup.
 //!
 //! Each `tests/fixtures/released/COMMIT/stored.tar.gz` contains the data of three nodes (`data1` to `data3`), a backup
-//! of the same cluster, and that cluster's responses in `answers.json`. Later versions can add fields to a response,
-//! but must not remove or change any field.
+//! of the same cluster, and that cluster's responses in `answers.json`. `scripts/dev/release_recording/levels.py` has
+//! started the work that these tests continue.
 
-use std::{
-    fs::{self, File},
-    path::{Path, PathBuf},
-    process::Command,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::fs;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, Session, eventually, responses::compare_responses};
-
-/// The member address in the stored data.
-const HOST: &str = "127.0.0.31";
-/// A stored cluster starts with its clock set this long after its last response.
-const PAUSE_MS: u64 = 1_000;
-
-/// The unpacked fixture of a release.
-struct Release {
-    name: String,
-    directory: PathBuf,
-    answers: Value,
-}
-
-impl Release {
-    fn unpack(release: &Path, into: &Path) -> Self {
-        let name = release.file_name().expect("a directory").to_string_lossy().into_owned();
-        let directory = into.join(format!("released-{name}"));
-        fs::create_dir(&directory).expect("a directory can be created");
-        let unpacked =
-            Command::new("tar").arg("-xzf").arg(release.join("stored.tar.gz")).arg("-C").arg(&directory).status();
-        assert!(unpacked.expect("tar is there").success(), "{} does not unpack", release.display());
-        let answers = fs::read(directory.join("answers.json")).expect("each release has its answers");
-        Self { name, directory, answers: serde_json::from_slice(&answers).expect("the text is JSON") }
-    }
-
-    /// Returns a wall clock offset at which none of the stored schedules and delays is due.
-    fn wall_offset_ms(&self) -> i64 {
-        let then = self.answers["drain"]["since"].as_u64().expect("the cluster was drained last") + PAUSE_MS;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis();
-        i64::try_from(then).expect("a time") - i64::try_from(now).expect("a time")
-    }
-
-    fn feature_level(&self) -> u64 {
-        self.answers["cluster"]["feature_level"].as_u64().expect("each release reports its level")
-    }
-
-    /// Returns the ID of the stored job with this name.
-    fn job_named(&self, name: &str) -> u64 {
-        let mut jobs = self.answers["jobs"].as_object().expect("by id").values();
-        jobs.find(|job| job["name"] == name).and_then(|job| job["id"].as_u64()).expect("the fixture has the job")
-    }
-
-    /// Returns the response fields that were removed or changed since the recording.
-    fn differences(&self, session: &Session) -> Vec<String> {
-        let answers = self.answers.as_object().expect("by name");
-        let mut found = Vec::new();
-
-        for (name, then) in answers {
-            match name.as_str() {
-                "jobs" => {
-                    for (id, then) in then.as_object().expect("by id") {
-                        compare_responses(
-                            &format!("job {id}"),
-                            then,
-                            &session.get(&format!("/v1/jobs/{id}")).ok(),
-                            &mut found,
-                        );
-                    }
-                }
-                "cluster" => {}
-                "limits" => compare_responses(name, then, &session.get("/v1/limits/db").ok(), &mut found),
-                log if log.starts_with("log") => {
-                    compare_responses(
-                        name,
-                        then,
-                        &session.get(&format!("/v1/jobs/{}/log", &log[3..])).ok(),
-                        &mut found,
-                    );
-                }
-                name => compare_responses(name, then, &session.get(&format!("/v1/{name}")).ok(), &mut found),
-            }
-        }
-        found
-    }
-}
-
-fn releases() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released");
-    let entries = fs::read_dir(directory).expect("there has been a release");
-    let mut releases: Vec<_> = entries.map(|entry| entry.expect("the directory entry is readable").path()).collect();
-    releases.sort();
-    assert!(!releases.is_empty(), "there has been a release");
-    releases
-}
-
-/// Acquires a machine-wide lock, because only one test at a time can use the stored addresses.
-fn alone() -> File {
-    let lock = File::create(std::env::temp_dir().join("raftq-released.lock")).expect("a file can be made");
-    lock.lock().expect("a file can be locked");
-    lock
-}
+use crate::harness::{
+    Cluster, Process, SETTLE, Session, eventually,
+    fixtures::{Archive, Fixture},
+    raftq_ok,
+    responses::compare_responses,
+    skip_unless_root,
+};
 
 #[test]
 fn open_data_of_each_release_preserves_state() {
-    let _lock = alone();
-    for archive in releases() {
-        let cluster = Cluster::builder().on_host(HOST).configure();
-        let release = Release::unpack(&archive, cluster.directory());
-        for node in &cluster.nodes {
-            fs::create_dir_all(node.data_dir().parent().expect("the path has a parent"))
-                .expect("a directory can be created");
-            let stored = release.directory.join(format!("data{}", node.id));
-            fs::rename(stored, node.data_dir()).expect("on one file system");
-            node.set_wall_clock_offset(release.wall_offset_ms());
-        }
+    let _lock = Archive::Stored.lock();
+    Archive::Stored.for_each_release(1, |release| {
+        let cluster = release.start_cluster();
 
-        cluster.start_all();
-        cluster.settle();
-        let session = Session::new(&cluster, "q");
-        let status = cluster.status(cluster.leader());
-        assert_eq!(status["cluster"], release.answers["cluster"]["cluster"], "{}", release.name);
-        // Only the pool's registration may differ.
-        let differences: Vec<_> =
-            release.differences(&session).into_iter().filter(|difference| !is_of_another_leader(difference)).collect();
-        assert!(differences.is_empty(), "{}:\n{}", release.name, differences.join("\n"));
-
-        // The cluster must continue the stored work, run a new job and survive a failover.
-        session.put("/v1/drain", &json!({"drained": false})).ok();
-        if release.feature_level() >= 12 {
-            assert_same_gpus(&release, &session);
-            resume_workflow(&release, &session);
-            finish_open_batch(&release, &session);
-        }
-        if release.feature_level() >= 13 {
-            resume_entity(&release, &session);
-            finish_compensation(&release, &session);
-        }
-        if release.feature_level() >= 14 {
-            continue_work_of_level_14(&release, &session);
-        }
-
-        let next = session.submit(&json!({"shell": "echo 1"}));
-        session.wait_status(next, "success");
-        assert!(next > last_job(&release), "{next} was given before");
+        assert_state_is_preserved(release, &cluster);
 
         cluster.kill_leader();
         cluster.heal();
-        let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
-        assert_eq!(code, Some(0), "{stdout}");
+        raftq_ok(&cluster, &["cluster", "verify"]);
+    });
+}
+
+#[test]
+fn open_data_of_each_release_without_one_member_preserves_state() {
+    let _lock = Archive::Stored.lock();
+    Archive::Stored.for_each_release(1, |release| {
+        let cluster = release.configure_cluster();
+        cluster.node(1).start();
+        cluster.node(3).start();
+        cluster.settle();
+
+        assert_state_is_preserved(release, &cluster);
+
+        cluster.heal();
+        cluster.wait_for_newest_level();
+        cluster.wait_for_equal_hashes(SETTLE);
+        raftq_ok(&cluster, &["cluster", "verify"]);
+    });
+}
+
+#[test]
+fn restore_backup_of_each_release_preserves_state() {
+    Archive::Stored.for_each_release(1, |release| {
+        let cluster = Cluster::builder().configure();
+        for node in &cluster.nodes {
+            node.set_wall_clock_offset(release.wall_offset_ms());
+            node.start_with(&[]);
+        }
+
+        let file = release.path("backup.raftq");
+        eventually("the nodes accept the backup", SETTLE, || {
+            let (code, _) = Process::output(&cluster, &["cluster", "restore", file.to_str().unwrap()]);
+            (code == Some(0)).then_some(())
+        });
+        cluster.settle();
+
+        let session = Session::new(&cluster, "q");
+        let mut unexplained = differences(release, &session);
+        unexplained.retain(|difference| !follows_from_a_restore(release, difference));
+        assert!(unexplained.is_empty(), "{unexplained:#?}");
+
+        session.put("/v1/drain", &json!({"drained": false})).ok();
+        raftq_ok(&cluster, &["resume", "--all"]);
+        continue_stored_work(release, &session);
+    });
+}
+
+/// Compares the responses, continues the stored work and runs a new job.
+fn assert_state_is_preserved(release: &Fixture, cluster: &Cluster) {
+    let session = Session::new(cluster, "q");
+    assert_eq!(cluster.status(cluster.leader())["cluster"], release.answers["cluster"]["cluster"]);
+    let mut unexplained = differences(release, &session);
+    unexplained.retain(|difference| !is_of_another_leader(difference));
+    assert!(unexplained.is_empty(), "{unexplained:#?}");
+
+    session.put("/v1/drain", &json!({"drained": false})).ok();
+    if release.feature_level() >= 12 {
+        assert_same_gpus(release, &session);
+    }
+    continue_stored_work(release, &session);
+
+    let next = session.submit(&json!({"shell": "echo 1"}));
+    session.wait_status(next, "success");
+    assert!(next > release.last_job(), "{next} was given before");
+}
+
+/// Returns the response fields that were removed or changed since the recording.
+fn differences(release: &Fixture, session: &Session) -> Vec<String> {
+    let mut found = Vec::new();
+    for (id, then) in release.jobs() {
+        compare_responses(&format!("job {id}"), then, &session.job(id), &mut found);
+    }
+
+    for (name, then) in release.answers.as_object().expect("by name") {
+        let path = match (name.as_str(), name.strip_prefix("log")) {
+            ("jobs" | "cluster", _) => continue,
+            ("limits", _) => "/v1/limits/db".to_owned(),
+            (_, Some(job)) => format!("/v1/jobs/{job}/log"),
+            (path, None) => format!("/v1/{path}"),
+        };
+        compare_responses(name, then, &session.get(&path).ok(), &mut found);
+    }
+    found
+}
+
+fn continue_stored_work(release: &Fixture, session: &Session) {
+    if release.feature_level() >= 12 {
+        resume_workflow(release, session);
+        finish_open_batch(release, session);
+    }
+    if release.feature_level() >= 13 {
+        resume_entity(release, session);
+        finish_compensation(release, session);
+    }
+    if release.feature_level() >= 14 {
+        resubmit_keyed_commands(release, session);
+        finish_corrected_row(release, session);
+        resume_continuation(release, session);
+        assert_step_backoff(session);
+        finish_schedule_run(session);
+    }
+    if release.feature_level() >= 15 {
+        replace_owner(release, session);
+        finish_reader_of_removed_job(release, session);
+        assert_value_has_place(release, session);
     }
 }
 
@@ -162,7 +142,7 @@ fn is_of_another_leader(difference: &str) -> bool {
 }
 
 /// Compares the one registration that has GPUs, which [`is_of_another_leader`] would excuse.
-fn assert_same_gpus(release: &Release, session: &Session) {
+fn assert_same_gpus(release: &Fixture, session: &Session) {
     let gpus = |list: &Value| {
         let mut workers = list["workers"].as_array().expect("a list").iter();
         workers.find(|worker| worker["id"] == "gpus").expect("the worker is registered")["gpus"].clone()
@@ -174,11 +154,11 @@ fn assert_same_gpus(release: &Release, session: &Session) {
         &gpus(&session.get("/v1/workers").ok()),
         &mut differences,
     );
-    assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
+    assert!(differences.is_empty(), "{}: {differences:#?}", release.version);
 }
 
-/// Runs the suspended workflow of `scripts/dev/store-release` to its end.
-fn resume_workflow(release: &Release, session: &Session) {
+/// Runs the suspended workflow to its end.
+fn resume_workflow(release: &Fixture, session: &Session) {
     let id = release.job_named("order");
     let signal = |body: Value| session.post(&format!("/v1/jobs/{id}/signals"), &body).ok();
     // The stored signal has this key, so the job must ignore the new value.
@@ -208,13 +188,13 @@ fn resume_workflow(release: &Release, session: &Session) {
 
     let mut differences = Vec::new();
     compare_responses("replay", &expected, &grant["job"]["steps"], &mut differences);
-    assert!(differences.is_empty(), "{}: {differences:#?}", release.name);
+    assert!(differences.is_empty(), "{}: {differences:#?}", release.version);
     report(session, &grant, json!({"do": "finish", "outcome": "success"}));
     session.wait_status(id, "success");
 }
 
 /// Resumes the workflow with stored signals, which must precede a new signal of the same name.
-fn resume_entity(release: &Release, session: &Session) {
+fn resume_entity(release: &Fixture, session: &Session) {
     let id = release.job_named("cart");
     for name in ["item", "checkout"] {
         assert_eq!(
@@ -223,7 +203,7 @@ fn resume_entity(release: &Release, session: &Session) {
         );
     }
 
-    let grant = claim_with_outcomes(session, "carts");
+    let grant = claim(session, "carts");
     assert_eq!(grant["job"]["steps"]["children"][0]["result"], "x".repeat(2000));
     for (number, signal) in ["item", "item", "item", "coupon"].into_iter().enumerate() {
         let wait = json!({"name": format!("wait {number}"), "type": "signal", "signal": signal});
@@ -232,15 +212,15 @@ fn resume_entity(release: &Release, session: &Session) {
 
     let history = session.get(&format!("/v1/jobs/{id}/steps")).ok();
     let results = column(&history["steps"], "result");
-    assert_eq!(results, json!([null, null, "new", 0, 2, "new", 1]), "{}: {history}", release.name);
+    assert_eq!(results, json!([null, null, "new", 0, 2, "new", 1]), "{}: {history}", release.version);
     report(session, &grant, json!({"do": "finish", "outcome": "success"}));
     session.wait_status(id, "success");
 }
 
 /// Performs the final run of the workflow that was canceled before the upgrade.
-fn finish_compensation(release: &Release, session: &Session) {
-    let grant = claim_with_outcomes(session, "refunds");
-    assert_eq!(grant["job"]["final_run"]["reason"], "canceled", "{}: {grant}", release.name);
+fn finish_compensation(release: &Fixture, session: &Session) {
+    let grant = claim(session, "refunds");
+    assert_eq!(grant["job"]["final_run"]["reason"], "canceled", "{}: {grant}", release.version);
 
     let failure = json!({"name": "ship", "type": "run", "error": "canceled", "reason": "canceled"});
     report(session, &grant, json!({"do": "record", "steps": [failure, {"name": "refund", "type": "run"}]}));
@@ -249,24 +229,21 @@ fn finish_compensation(release: &Release, session: &Session) {
 }
 
 /// Finishes the last member of the open batch. The batch must still fail, although its failed member was deleted.
-fn finish_open_batch(release: &Release, session: &Session) {
+fn finish_open_batch(release: &Fixture, session: &Session) {
     report(session, &claim(session, "members"), json!({"do": "finish", "outcome": "success"}));
     session.wait_status(release.job_named("open-error"), "queued");
     session.wait_status(release.job_named("open-success"), "canceled");
     assert_eq!(session.get("/v1/groups/open").ok()["outcome"], "error");
 }
 
-fn continue_work_of_level_14(release: &Release, session: &Session) {
-    resubmit_keyed_commands(release, session);
-    finish_corrected_row(release, session);
-    resume_continuation(release, session);
-    assert_step_backoff(session);
-    finish_schedule_run(session);
-}
-
 /// Submits the table of the released CLI again. Other keys or revisions would run its rows twice.
-fn resubmit_keyed_commands(release: &Release, session: &Session) {
-    let table = release.directory.join("lanes.csv");
+fn resubmit_keyed_commands(release: &Fixture, session: &Session) {
+    // The keys cover their user, who was root in the recording.
+    if skip_unless_root() {
+        return;
+    }
+
+    let table = release.path("lanes.csv");
     fs::write(&table, "lane,depth\na,1\nb,2\n").expect("a file can be written");
     let mut arguments = vec!["submit", "--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/"];
     arguments.extend(["--key", "lane", "--table", table.to_str().expect("the path is UTF-8"), "--", "echo", "{depth}"]);
@@ -278,7 +255,7 @@ fn resubmit_keyed_commands(release: &Release, session: &Session) {
 }
 
 /// Finishes the replacement of a keyed row, which the old job's dependent and the batch must both follow.
-fn finish_corrected_row(release: &Release, session: &Session) {
+fn finish_corrected_row(release: &Fixture, session: &Session) {
     let rows = json!([{"key": "a", "revision": "1"}, {"key": "b", "revision": "1"}]);
     let plan = session.post("/v1/groups/samples/plan", &json!({"rows": rows})).ok();
     assert_eq!(plan["rows"][0]["action"], "keep");
@@ -299,14 +276,14 @@ fn finish_corrected_row(release: &Release, session: &Session) {
 }
 
 /// Finishes a workflow that has continued twice. Its first ID must still reach the mailbox, which knows the key "0".
-fn resume_continuation(release: &Release, session: &Session) {
+fn resume_continuation(release: &Fixture, session: &Session) {
     let signals = format!("/v1/jobs/{}/signals", release.job_named("account-0"));
     for (name, key) in [("deposit", "0"), ("deposit", "4"), ("close", "5")] {
         session.post(&signals, &json!({"name": name, "key": key, "value": key})).ok();
     }
 
     let id = release.job_named("account-2");
-    let grant = claim_with_outcomes(session, "accounts");
+    let grant = claim(session, "accounts");
     assert_eq!(grant["job"]["id"], id);
     assert_eq!(grant["replay"]["emitted"], 1);
     assert_eq!(grant["replay"]["checksum"], 7);
@@ -322,7 +299,7 @@ fn resume_continuation(release: &Release, session: &Session) {
 }
 
 fn assert_step_backoff(session: &Session) {
-    let grant = claim_with_outcomes(session, "shipments");
+    let grant = claim(session, "shipments");
     assert_eq!(grant["replay"]["backoffs"][0]["name"], "ship");
     assert_eq!(grant["replay"]["backoffs"][0]["failures"], 1);
 }
@@ -335,6 +312,40 @@ fn finish_schedule_run(session: &Session) {
     assert_eq!(column(&schedule["runs"], "state"), json!(["succeeded", "failed", "succeeded"]));
 }
 
+/// Replaces a keyed job. Its own descendant must leave with it, and the one that it shares must stay.
+fn replace_owner(release: &Fixture, session: &Session) {
+    let east = json!({"queue": "regions", "kind": "task", "groups": ["regions"], "unique": "east"});
+
+    session.post("/v1/jobs", &json!({"jobs": [east], "once": true, "revisions": ["2"]})).ok();
+
+    session.wait_status(release.job_named("east-map"), "canceled");
+    assert_eq!(session.status(release.job_named("shared-map")), "queued");
+    assert_eq!(session.status(release.job_named("west-map")), "queued");
+}
+
+/// The input has asked to be deleted on success, and has stayed only for this reader.
+fn finish_reader_of_removed_job(release: &Fixture, session: &Session) {
+    let input = format!("/v1/jobs/{}", release.job_named("removed-source"));
+
+    report(session, &claim(session, "readers"), json!({"do": "finish", "outcome": "success"}));
+
+    eventually("the input is deleted", SETTLE, || (session.get(&input).status == 404).then_some(()));
+}
+
+/// Emits the stored value again, as a replay does. Its place must keep it out of the stream.
+fn assert_value_has_place(release: &Fixture, session: &Session) {
+    let id = release.job_named("booking");
+    session.verb(id, "signals", json!({"name": "undo"}));
+    let replayed = json!({"value": "booked", "place": {"after": 0, "number": 0}});
+    let new = json!({"value": "undone", "place": {"after": 1, "number": 0}});
+
+    report(session, &claim(session, "bookings"), json!({"do": "touch", "log": [replayed, new], "log_seq": 1}));
+
+    let stream = session.get(&format!("/v1/jobs/{id}/stream")).ok().to_string();
+    assert_eq!(stream.matches("booked").count(), 1, "{stream}");
+    assert_eq!(stream.matches("undone").count(), 1, "{stream}");
+}
+
 /// Returns one field of each object in a list.
 fn column(list: &Value, field: &str) -> Value {
     list.as_array().expect("a list").iter().map(|item| item[field].clone()).collect()
@@ -343,21 +354,8 @@ fn column(list: &Value, field: &str) -> Value {
 /// Claims the next job of a queue, and returns its grant.
 #[track_caller]
 fn claim(session: &Session, queue: &str) -> Value {
-    claim_with_feature(session, queue, "steps")
-}
-
-#[track_caller]
-fn claim_with_outcomes(session: &Session, queue: &str) -> Value {
-    claim_with_feature(session, queue, "step_outcomes")
-}
-
-#[track_caller]
-fn claim_with_feature(session: &Session, queue: &str, feature: &str) -> Value {
-    let mut request = json!({"worker": {"id": "tester"}, "queues": [queue], "max": 1, "start": true, "steps": true});
-    request[feature] = true.into();
-    let grant = session.post("/v1/claim", &request).ok()["jobs"][0].clone();
-    assert!(grant["lease"].is_u64(), "no job is ready in {queue}");
-    grant
+    let request = json!({"queues": [queue], "start": true, "steps": true, "step_outcomes": true});
+    session.claim_with(request).pop().unwrap_or_else(|| panic!("no job is ready in {queue}")).raw
 }
 
 #[track_caller]
@@ -368,64 +366,16 @@ fn report(session: &Session, grant: &Value, mut item: Value) {
     assert_eq!(response["results"][0]["ok"], true, "{response}");
 }
 
-fn last_job(release: &Release) -> u64 {
-    let jobs = release.answers["jobs"].as_object().expect("by id");
-    jobs.keys().filter_map(|id| id.parse().ok()).max().expect("there were jobs")
-}
-
-#[test]
-fn restore_backup_of_each_release_preserves_state() {
-    for archive in releases() {
-        let cluster = Cluster::builder().configure();
-        let release = Release::unpack(&archive, cluster.directory());
-        for node in &cluster.nodes {
-            node.set_wall_clock_offset(release.wall_offset_ms());
-            node.start_with(&[]);
-        }
-
-        let file = release.directory.join("backup.raftq");
-        let restore = || {
-            let (code, _) = Process::output(&cluster, &["cluster", "restore", file.to_str().unwrap()]);
-            (code == Some(0)).then_some(())
-        };
-        eventually("the nodes accept the backup", crate::harness::SETTLE, restore);
-        cluster.settle();
-
-        let session = Session::new(&cluster, "q");
-        let differences = release.differences(&session);
-        let unexplained: Vec<_> =
-            differences.iter().filter(|difference| !follows_from_a_restore(&release, difference)).collect();
-        assert!(unexplained.is_empty(), "{}:\n{unexplained:#?}", release.name);
-
-        if release.feature_level() >= 12 {
-            session.put("/v1/drain", &json!({"drained": false})).ok();
-            let (code, stdout) = Process::output(&cluster, &["resume", "--all"]);
-            assert_eq!(code, Some(0), "{stdout}");
-            resume_workflow(&release, &session);
-            finish_open_batch(&release, &session);
-        }
-        if release.feature_level() >= 13 {
-            resume_entity(&release, &session);
-            finish_compensation(&release, &session);
-        }
-        if release.feature_level() >= 14 {
-            continue_work_of_level_14(&release, &session);
-        }
-    }
-}
-
 /// Returns whether a restore explains the difference. A restore revokes all leases, pauses all queues and registers the
 /// pools again.
-fn follows_from_a_restore(release: &Release, difference: &str) -> bool {
+fn follows_from_a_restore(release: &Fixture, difference: &str) -> bool {
     let place = difference.split(": was ").next().expect("a difference says where");
     let is_held = |id: &str| {
         let status = release.answers["jobs"][id]["status"].as_str();
         matches!(status, Some("reserved" | "running" | "canceling"))
     };
     match place.strip_prefix("job ").and_then(|rest| rest.split_once('.')) {
-        Some((id, field)) => {
-            is_held(id) || field == "held_by.0" || field == "held_by" || field.starts_with("wait_reasons")
-        }
+        Some((id, field)) => is_held(id) || field.starts_with("wait_reasons"),
         None => {
             let changed = ["paused", "totals.canceled", "waiting_since"];
             let is_count = place.contains("counts") || place.contains(".states.");
