@@ -19,7 +19,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # The upgrade tests build earlier releases from their commits.
+          # The upgrade tests build the latest release from its commit.
           fetch-depth: 0
           persist-credentials: false
 
@@ -28,7 +28,7 @@ jobs:
         with:
           init-shell: none
 
-      # Holds RocksDB, the released binaries and the tools. The scripts replace outdated entries, so an older cache helps too.
+      # Holds RocksDB, the released binary and the tools. The scripts replace outdated entries, so an older cache helps too.
       - uses: actions/cache@v6
         with:
           path: ~/.cache/raftq

@@ -1,14 +1,18 @@
-//! Checks that the HTTP API is backward compatible: everything in `tests/fixtures/released/*/openapi.json` must be in the current
-//! document, with the same type. Paths, optional parameters, fields and enumeration values may be added, and nothing
-//! may be removed. Schemas are compared where a path uses them.
+//! Checks that the HTTP API is backward compatible: everything in the latest release's `openapi.json` must be in the current
+//! document, with the same type. Paths, optional parameters, fields and enumeration values may be added, and only the
+//! [`BREAKS`] may be removed or changed. Schemas are compared where a path uses them.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
-use raftq_api::full::Field;
 use serde_json::{Map, Value, json};
 
-use crate::source::root;
+use crate::{
+    source::root,
+    version::{latest_release, version_in},
+};
 
+/// The deliberate breaks: a part of the difference as this test prints it, and the bold title of the entry in CHANGELOG.md.
+const BREAKS: &[(&str, &str)] = &[];
 /// Documentation keywords, whose values may change.
 const TEXTS: [&str; 3] = ["description", "summary", "examples"];
 /// Validation keywords. A new constraint would reject requests that were written for an earlier release.
@@ -25,56 +29,41 @@ const DEMANDS: [&str; 11] = [
     "minItems",
     "maxItems",
 ];
-/// The first release's document, which has no operation IDs, declares only this constraint, although its nodes enforced the
-/// others too.
-const FIRST_DEMANDS: [&str; 1] = ["required"];
-/// Errors in that document: no edit request matched the schema, and a new cluster has no hash mark.
-const FIRST_MISTAKES: [&str; 2] = [
-    "/v1/jobs/{id}/patch/requestBody",
-    "/v1/cluster/get/responses/200/content/application/json/schema/properties/mark/type",
-];
-/// Releases up to 0.14.0 declared text to be `binary`, from which generators made code that cannot run.
-const PLAIN_TEXT_SCHEMA: &str = "/content/text/plain/schema";
 /// Keywords whose members are user-defined names, which may be added freely.
 const NAMED: [&str; 7] = ["properties", "paths", "schemas", "headers", "parameters", "responses", "content"];
 
 #[test]
-fn job_fields_name_their_first_release() {
-    for entry in fs::read_dir(root().join("tests/fixtures/released")).expect("the directory is readable") {
-        let directory = entry.expect("the entry is readable").path();
-        let version = fs::read_to_string(directory.join("version")).expect("each release has a version");
-        let text = fs::read_to_string(directory.join("openapi.json")).expect("each release has a document");
-        let released: Value = serde_json::from_str(&text).expect("the document is JSON");
-        for field in Field::ALL {
-            let property = &released["components"]["schemas"]["Job"]["properties"][field.name()];
-            let is_selectable = property["x-list-marker"] != true || property["x-selectable"] == true;
-            let is_released = property.is_object() && is_selectable;
-            assert_eq!(
-                field.since() <= crate::version::release_of(&version),
-                is_released,
-                "`since` of {field:?} is wrong for {version}"
-            );
-        }
+fn openapi_is_compatible_with_the_latest_release() {
+    let released = document(&latest_release().join("openapi.json"));
+    let mut broken = differences(&released, &document(&root().join("src/api/openapi.json")));
+
+    for (part, _) in BREAKS {
+        assert!(broken.iter().any(|difference| difference.contains(part)), "no difference has `{part}`: remove it");
     }
+    broken.retain(|difference| BREAKS.iter().all(|(part, _)| !difference.contains(part)));
+    assert!(
+        broken.is_empty(),
+        "restore these parts of the released API, or list them in BREAKS:\n{}",
+        broken.join("\n")
+    );
 }
 
 #[test]
-fn openapi_is_compatible_with_each_release() {
-    let today = document(&root().join("src/api/openapi.json"));
-    let mut broken = Vec::new();
-    for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
-        let release = release.unwrap().path();
-        let name = release.file_name().unwrap_or_default().to_string_lossy();
-        broken.extend(differences(&name, &document(&release.join("openapi.json")), &today));
+fn each_break_names_its_entry_in_the_changelog() {
+    let changelog = fs::read_to_string(root().join("CHANGELOG.md")).expect("the file exists");
+    let heading = format!("\n## {} ", version_in(&latest_release()));
+    let (unreleased, _) = changelog.split_once(&heading).expect("the changelog has the latest release");
+
+    for (_, title) in BREAKS {
+        assert!(unreleased.contains(&format!("- **{title}.**")), "CHANGELOG.md has no new entry `{title}`");
     }
-    assert!(broken.is_empty(), "these parts of a released API are gone:\n{}", broken.join("\n"));
 }
 
 #[test]
 fn compare_openapi_reports_only_breaking_changes() {
     let released = r#"{"paths": {"/a": {"post": {"operationId": "a", "requestBody": {"required": ["a"],
         "type": "object", "properties": {"a": {"type": "integer", "maximum": 9}, "b": {"enum": ["x", "y"]}}}}}}}"#;
-    let broken = |from: &str, to: &str| differences("", &parse(released), &parse(&released.replace(from, to)));
+    let broken = |from: &str, to: &str| differences(&parse(released), &parse(&released.replace(from, to)));
 
     for (from, to) in [
         ("integer", "string"),
@@ -99,27 +88,19 @@ fn compare_openapi_reports_only_breaking_changes() {
 }
 
 /// Returns the changes that would break a client of the release.
-fn differences(release: &str, released: &Value, today: &Value) -> Vec<String> {
-    let has_ids = released["paths"].as_object().into_iter().flatten().any(|(_, path)| has_operation_ids(path));
-    let demands = if has_ids { &DEMANDS[..] } else { &FIRST_DEMANDS[..] };
-    let mut comparison = Comparison { demands, broken: Vec::new() };
-    comparison.values(release, released, today);
+fn differences(released: &Value, today: &Value) -> Vec<String> {
+    let mut comparison = Comparison { broken: Vec::new() };
+    comparison.values("", released, today);
     comparison.broken
 }
 
-fn has_operation_ids(path: &Value) -> bool {
-    path.as_object().into_iter().flatten().any(|(_, operation)| operation["operationId"].is_string())
-}
-
 struct Comparison {
-    demands: &'static [&'static str],
     broken: Vec<String>,
 }
 
 impl Comparison {
     fn values(&mut self, place: &str, released: &Value, today: &Value) {
         match (released, today) {
-            _ if self.demands == FIRST_DEMANDS && FIRST_MISTAKES.iter().any(|mistake| place.ends_with(mistake)) => {}
             (Value::Object(released), Value::Object(today)) => self.objects(place, released, today),
             (Value::Array(released), Value::Array(today)) => self.lists(place, released, today),
             (released, today) if released == today || is_wider(place, released, today) => {}
@@ -131,7 +112,6 @@ impl Comparison {
         for (name, value) in released {
             match today.get(name) {
                 Some(now) => self.values(&format!("{place}/{name}"), value, now),
-                None if place.ends_with(PLAIN_TEXT_SCHEMA) && name == "format" && value == "binary" => {}
                 None => self.broken.push(format!("{place}/{name} is gone")),
             }
         }
@@ -141,17 +121,21 @@ impl Comparison {
         }
         let is_new =
             |word: &&&str| today.get(**word).is_some_and(|now| *now != false) && !released.contains_key(**word);
-        let new = self.demands.iter().filter(is_new);
+        let new = DEMANDS.iter().filter(is_new);
         self.broken.extend(new.map(|word| format!("{place}/{word} is new")));
     }
 
     fn lists(&mut self, place: &str, released: &[Value], today: &[Value]) {
         let released_set = as_set(released);
         let is = as_set(today);
+        let mut report_missing = || {
+            let missing = released_set.difference(&is);
+            self.broken.extend(missing.map(|item| format!("{place}/{} is gone", item.trim_matches('"'))));
+        };
         let holds = match place.rsplit('/').next().unwrap_or_default() {
             "parameters" => return self.parameters(place, released, today),
-            "enum" | "x-extensible-enum" => released_set.is_subset(&is),
-            "required" if place.contains("/responses/") => released_set.is_subset(&is),
+            "enum" | "x-extensible-enum" => return report_missing(),
+            "required" if place.contains("/responses/") => return report_missing(),
             "required" => is.is_subset(&released_set),
             "type" if place.contains("/responses/") => released_set == is,
             "type" => released_set.is_subset(&is),

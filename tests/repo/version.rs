@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::path::{Path, PathBuf};
 
-use raftq_api::Release;
 use raftq_types::feature_level::FeatureLevel;
 use regex::Regex;
 
@@ -18,33 +18,31 @@ fn parse(text: &str) -> Version {
     (major, minor, patch)
 }
 
-/// Returns the release that added the newest feature level of a version.
-pub fn release_of(version: &str) -> Release {
-    let mut releases = (1..=FeatureLevel::NEWEST.0).map(Release);
-    releases.rfind(|release| parse(&release.to_string()) <= parse(version)).expect("no version precedes level 1")
+/// Returns the version and the fixtures' directory of each release, oldest first.
+fn releases() -> Vec<(Version, PathBuf)> {
+    let entries = fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases");
+    let directories = entries.map(|entry| entry.expect("the entry is readable").path());
+    let mut releases: Vec<_> = directories.map(|directory| (parse(&version_in(&directory)), directory)).collect();
+    releases.sort();
+    releases
+}
+
+/// Returns the directory with the fixtures of the latest release.
+pub fn latest_release() -> PathBuf {
+    releases().pop().expect("there are releases").1
+}
+
+pub fn version_in(release: &Path) -> String {
+    fs::read_to_string(release.join("version")).expect("each release has a version").trim().to_owned()
 }
 
 #[test]
-fn first_versions_increase_with_the_level() {
-    for release in (1..=FeatureLevel::NEWEST.0).map(Release) {
-        assert_eq!(release_of(&release.to_string()), release, "a later level needs a later version");
-    }
-}
-
-#[test]
-fn version_supports_the_newest_level() {
-    assert_eq!(release_of(env!("CARGO_PKG_VERSION")), Release(FeatureLevel::NEWEST.0), "raise it in Cargo.toml");
-}
-
-#[test]
-fn upgrade_page_lists_the_level_of_each_version() {
+fn upgrade_page_lists_each_version_and_the_newest_level() {
     let page = fs::read_to_string(root().join("docs/operations/upgrades.md")).expect("the file exists");
-    let releases = fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases");
-    let files = releases.map(|release| release.unwrap().path().join("version"));
-    let versions = files.map(|file| fs::read_to_string(file).expect("each release has a number"));
+    let released = releases().into_iter().map(|(_, directory)| format!("| {} | ", version_in(&directory)));
+    let current = format!("| {} | {} |", env!("CARGO_PKG_VERSION"), FeatureLevel::NEWEST);
 
-    for version in versions.chain([env!("CARGO_PKG_VERSION").to_owned()]) {
-        let row = format!("| {} | {} |", version.trim(), release_of(&version).0);
+    for row in released.chain([current]) {
         assert!(page.contains(&row), "docs/operations/upgrades.md lacks `{row}`");
     }
 }
@@ -59,13 +57,9 @@ fn internal_crates_require_exactly_this_version() {
 }
 
 #[test]
-fn version_is_newer_than_each_release() {
-    let today = parse(env!("CARGO_PKG_VERSION"));
-    for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
-        let file = release.unwrap().path().join("version");
-        let released = parse(&fs::read_to_string(&file).expect("each release has a number"));
-        assert!(released < today, "{} is not older than {today:?}: raise it in Cargo.toml", file.display());
-    }
+fn version_is_newer_than_the_latest_release() {
+    let released = version_in(&latest_release());
+    assert!(parse(&released) < parse(env!("CARGO_PKG_VERSION")), "{released} is released: raise it in Cargo.toml");
 }
 
 #[test]

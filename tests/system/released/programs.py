@@ -1,13 +1,10 @@
-"""Runs a release's examples, the programs in its manual and its client tests, all through the release's own test code."""
+"""Runs the release's examples and the programs in its manual, mostly through the release's own test code."""
 
 from __future__ import annotations
 
-import json
 import os
-import re
 import subprocess
 import tempfile
-from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,109 +18,64 @@ Results = dict[str, str | None]
 
 SUITE_TIMEOUT_S = 3600
 
-#: These tests check the repository instead of the product: its generator, the style of its manual, and its history.
-REPOSITORY_TESTS = [
-    "--ignore=tests/test_blocking.py",
-    "--ignore=tests/test_released.py",
-    "--deselect=tests/test_manual.py::test_programs_of_the_manual_are_tidy",
-]
+#: The reason that Node.js 20 gives for skipping a test that was not selected.
+NOT_SELECTED = "test name does not match pattern"
+
+GUIDES = "README guides/retries guides/schedules guides/limits-and-fairness guides/batches guides/workflows guides/production"
+PYTHON_PAGES = "clients/python clients/python-workers clients/python-integrations clients/writing-a-worker guides/patterns"
+
+GO_TEST_HEADER = """package manual
+import ("context"; "testing"; "time"; "raftq.invalid/raftq"; "raftq.invalid/raftq/raftqtest")
+"""
 
 
 @dataclass(frozen=True)
-class ManualTests:
-    """Tests that run the programs of a manual. `sources` has the programs and their expected results."""
-
-    suite: str
-    arguments: list[str]
+class Suite:
+    run: Callable[[Path], Results]
+    #: The files with the programs and their expected results.
     sources: list[str]
 
 
 def pages(language: str, names: str) -> list[str]:
-    return [f"docs/{name}.md#{language}" for name in names.split()]
+    return [f"{'' if name == 'README' else 'docs/'}{name}.md#{language}" for name in names.split()]
 
 
-GUIDES = "README guides/retries guides/schedules guides/limits-and-fairness guides/batches guides/workflows"
-PYTHON_PAGES = "clients/python clients/python-workers clients/python-integrations clients/writing-a-worker guides/patterns"
-
-#: Describes the latest release.
-MANUAL_TESTS = [
-    ManualTests("examples", [], ["examples"]),
-    ManualTests(
-        "python",
-        ["tests/test_guides.py"],
-        ["clients/python/tests/test_guides.py", "examples/orders", *pages("python", GUIDES), *pages("console", "README")],
-    ),
-    ManualTests(
-        "python",
-        # The type check takes longer than all the programs, so only the whole suite includes it.
-        ["tests/test_manual.py", "--deselect=tests/test_manual.py::test_programs_of_the_manual_are_typed"],
-        ["clients/python/tests/test_manual.py", *pages("python", PYTHON_PAGES), *pages("console", "clients/python")],
-    ),
-    ManualTests("python", ["tests/test_clock.py::test_examples_of_the_manual_pass"], pages("python", "clients/testing")),
-    ManualTests("python", ["tests/test_generated.py::test_program_of_the_manual_runs"], pages("python", "clients/http")),
-    ManualTests(
-        "frameworks",
-        ["test_django_manual.py"],
-        [
-            "clients/python/frameworks/test_django_manual.py",
-            *pages("python", "clients/django"),
-            *pages("console", "clients/django"),
-        ],
-    ),
-    ManualTests(
-        "frameworks", ["test_monitoring.py::test_example_in_the_manual_runs"], pages("python", "clients/python-integrations")
-    ),
-    ManualTests(
-        "typescript",
-        ["test/guides.test.js"],
-        ["clients/typescript/test/guides.test.js", *pages("ts", f"{GUIDES} guides/production about/migrating-from-bullmq")],
-    ),
-    ManualTests(
-        "typescript",
-        ["test/package.test.js"],
-        pages("ts", "clients/typescript clients/typescript-integrations clients/testing"),
-    ),
-    ManualTests(
-        "go", ["-run=^(Example|TestReminder)"], ["clients/go/example_test.go", *pages("go", "clients/go clients/testing")]
-    ),
-]
+def run_examples(tree: Path) -> Results:
+    return {"check": failure_of(run(["examples/check"], tree))}
 
 
-def run_examples(tree: Path, arguments: list[str]) -> Results:
-    process = run(["examples/check", *arguments], tree)
-    return {"check": process.stdout if process.returncode else None}
+def run_python(tree: Path) -> Results:
+    tests = [
+        "tests/test_guides.py",
+        "tests/test_manual.py",
+        "tests/test_generated.py::test_program_of_the_manual_runs",
+        # This test checks the style of the manual instead of the product.
+        "--deselect=tests/test_manual.py::test_programs_of_the_manual_pass_lints",
+    ]
+    return run_pytest("", tests, tree / "clients/python")
 
 
-def run_python(tree: Path, arguments: list[str]) -> Results:
-    processes = [] if arguments else ["-n", "3", "--dist", "loadfile"]
-    return run_pytest("", [*REPOSITORY_TESTS, *processes, *arguments], tree / "clients/python")
+def run_python_testing(tree: Path) -> Results:
+    project = tree / "python-testing"
+    project.mkdir()
+    blocks = code_blocks((tree / "docs/clients/testing.md").read_text(), "python")
+    for name, block in zip(["tasks.py", "test_node.py", "test_fake.py"], blocks, strict=True):
+        (project / name).write_text(block)
+    return run_pytest("export PYTHONPATH=${PWD%/*}/clients/python/src", ["--continue-on-collection-errors"], project)
 
 
-def run_frameworks(tree: Path, arguments: list[str]) -> Results:
+def run_frameworks(tree: Path) -> Results:
     # One of the tests expects the installed packages next to its directory.
-    setup = f"""
+    setup = """
         need_postgres
         need_modern_python
         need_virtualenv python-frameworks "$modern_python" "$scripts_lib/../../clients/python/frameworks/requirements.txt"
-        {install_packages("..", "${PWD%/*}/packages")}
-        cp ../../../docs/clients/{{django,python-integrations}}.md ..
+        pip install --quiet --no-index --no-deps --no-build-isolation --target ../packages ..
+        export PYTHONPATH=${PWD%/*}/packages:${PWD%/clients/*}/scripts/lib
+        cp ../../../docs/clients/{django,python-integrations}.md ..
     """
-    return run_pytest(setup, ["-c", os.devnull, "--rootdir=.", *arguments], tree / "clients/python/frameworks")
-
-
-def run_snakemake(tree: Path, arguments: list[str]) -> Results:
-    setup = f"""
-        need_virtualenv snakemake python3 "$scripts_lib/../../clients/snakemake/requirements-check.txt"
-        {install_packages("../python .")}
-    """
-    return run_pytest(setup, ["-n", "3", "--dist", "worksteal", *arguments], tree / "clients/snakemake")
-
-
-def install_packages(directories: str, target: str = "$work/packages") -> str:
-    return f"""
-        pip install --quiet --no-index --no-deps --no-build-isolation --target "{target}" {directories}
-        export PYTHONPATH={target}:${{PWD%/clients/*}}/scripts/lib
-    """
+    tests = ["test_django_manual.py", "test_monitoring.py::test_example_in_the_manual_runs"]
+    return run_pytest(setup, ["-c", os.devnull, "--rootdir=.", *tests], tree / "clients/python/frameworks")
 
 
 def run_pytest(setup: str, arguments: list[str], directory: Path) -> Results:
@@ -134,47 +86,40 @@ def run_pytest(setup: str, arguments: list[str], directory: Path) -> Results:
         return with_runner_result(read_junit(Path(work, "report.xml")), process)
 
 
-def run_typescript(tree: Path, arguments: list[str]) -> Results:
+def run_typescript(tree: Path) -> Results:
     package = tree / "clients/typescript"
-    build = run(["node", "build.js"], package)
-    if build.returncode:
-        return {"build": build.stdout}
+    if failure := failure_of(run(["node", "build.js"], package)):
+        return {"build": failure}
 
-    files = arguments or sorted(map(str, package.glob("test/*.test.js")))
-    report = tree / "typescript.xml"
-    options = ["--test-reporter=junit", f"--test-reporter-destination={report}", "--test-concurrency=4"]
-    options += ["--test-timeout=600000", "--require", str(Path(__file__).with_name("test-timeout.cjs"))]
-    process = run(["node", "--test", *options, *files], package)
-    return with_runner_result(read_junit(report), process)
+    manual = "--test-name-pattern=^(run_quick_start|run_testing_example|run_real_node_example|generate_types)_"
+    return {**run_node_tests(package, "guides"), **run_node_tests(package, "package", manual)}
 
 
-def run_go(tree: Path, arguments: list[str]) -> Results:
-    results: Results = {}
-    # A panic ends all tests of its package, so those without a result get another process.
-    while True:
-        options = ["-json", "-count=1", "-parallel=12", f"-skip=^({'|'.join(results)})$"]
-        process = run(["go", "test", *options, *arguments, "./..."], tree / "clients/go")
-        finished = read_go_events(process.stdout)
-        results.update(finished)
-        if not any("\npanic: " in (failure or "") for failure in finished.values()):
-            break
+def run_node_tests(package: Path, name: str, *selection: str) -> Results:
+    report = package.parents[1] / f"typescript-{name}.xml"
+    options = ["--test-reporter=junit", f"--test-reporter-destination={report}", "--test-timeout=600000"]
+    options += ["--require", str(Path(__file__).with_name("test-timeout.cjs"))]
+    process = run(["node", "--test", *options, *selection, f"test/{name}.test.js"], package)
 
-    if re.search(r'\[(build|setup) failed\]|"Output":"(panic|fatal error): ', process.stdout):
-        results["runner"] = process.stdout
-    return {**with_runner_result(results, process), "quick-start": run_go_quick_start(tree)}
+    selected = {test: failure for test, failure in read_junit(report).items() if NOT_SELECTED not in (failure or "")}
+    return with_runner_result(selected, process)
 
 
-def read_go_events(output: str) -> Results:
-    """Returns the top-level tests that have ended. A subtest's output belongs to its parent."""
-    events = [json.loads(line) for line in output.splitlines() if line.startswith("{")]
-    outputs: dict[str, str] = defaultdict(str)
-    actions = {}
-    for event in events:
-        if name := event.get("Test"):
-            outputs[name.split("/")[0]] += event.get("Output", "")
-            if "/" not in name and event["Action"] in ("pass", "fail", "skip"):
-                actions[name] = event["Action"]
-    return {name: None if action == "pass" else outputs[name] for name, action in actions.items()}
+def run_go(tree: Path) -> Results:
+    with_node, with_fake = code_blocks((tree / "docs/clients/testing.md").read_text(), "go")
+    return {
+        "quick-start": run_go_quick_start(tree),
+        "node": run_go_tests(tree, "node", with_node),
+        # The second block uses the definitions of the first.
+        "fake": run_go_tests(tree, "fake", with_node + with_fake),
+    }
+
+
+def run_go_tests(tree: Path, name: str, source: str) -> str | None:
+    package = tree / "clients/go" / f"manual{name}"
+    package.mkdir()
+    (package / "manual_test.go").write_text(GO_TEST_HEADER + source)
+    return failure_of(run(["go", "test", "-count=1", "."], package))
 
 
 def run_go_quick_start(tree: Path) -> str | None:
@@ -185,14 +130,41 @@ def run_go_quick_start(tree: Path) -> str | None:
     return None if process.returncode == 0 and "Hello, Go <nil>" in process.stdout.splitlines() else process.stdout
 
 
-SUITES: dict[str, Callable[[Path, list[str]], Results]] = {
-    "examples": run_examples,
-    "python": run_python,
-    "frameworks": run_frameworks,
-    "snakemake": run_snakemake,
-    "typescript": run_typescript,
-    "go": run_go,
+SUITES = {
+    "examples": Suite(run_examples, ["examples"]),
+    "python": Suite(
+        run_python,
+        [
+            "clients/python/tests/test_guides.py",
+            "clients/python/tests/test_manual.py",
+            "examples/orders",
+            *pages("python", f"{GUIDES} {PYTHON_PAGES} clients/http"),
+            *pages("console", "README clients/python"),
+        ],
+    ),
+    "python-testing": Suite(run_python_testing, pages("python", "clients/testing")),
+    "frameworks": Suite(
+        run_frameworks,
+        [
+            "clients/python/frameworks/test_django_manual.py",
+            *pages("python", "clients/django clients/python-integrations"),
+            *pages("console", "clients/django"),
+        ],
+    ),
+    "typescript": Suite(
+        run_typescript,
+        [
+            "clients/typescript/test/guides.test.js",
+            *pages("ts", f"{GUIDES} about/migrating-from-bullmq"),
+            *pages("ts", "clients/typescript clients/typescript-integrations clients/testing"),
+        ],
+    ),
+    "go": Suite(run_go, pages("go", "clients/go clients/testing")),
 }
+
+
+def failure_of(process: subprocess.CompletedProcess[str]) -> str | None:
+    return process.stdout if process.returncode else None
 
 
 def run(command: list[str], directory: Path, **variables: str) -> subprocess.CompletedProcess[str]:

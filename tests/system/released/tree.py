@@ -1,4 +1,4 @@
-"""Builds the tree in which a release's programs run: the release's files, with today's clients in place of its own."""
+"""Builds the tree in which the latest release's programs run: the release's files, with today's clients in place of its own."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from pathlib import Path
 
 from local_cluster import ROOT
 
+RELEASE = subprocess.check_output(["bash", "-c", '. scripts/lib/releases && printf %s "${releases[-1]}"'], cwd=ROOT, text=True)
+VERSION = (ROOT / "tests/fixtures/released" / RELEASE / "version").read_text().strip()
 RELEASED_PATHS = ["README.md", "clients", "docs", "examples", "scripts", "src/api/openapi.json"]
 
 #: Today's files, as patterns for `Path.glob`.
 CURRENT_PATHS = [
     "clients/python/src",
     "clients/python/pyproject.toml",
-    "clients/snakemake/src",
-    "clients/snakemake/pyproject.toml",
     "clients/*/LICENSE-*",
     "clients/typescript/src",
     "clients/typescript/*.json",
@@ -26,8 +26,8 @@ CURRENT_PATHS = [
 ]
 
 
-def build_tree(commit: str, tree: Path) -> None:
-    archive = subprocess.run(["git", "archive", commit, *RELEASED_PATHS], cwd=ROOT, check=True, stdout=subprocess.PIPE)
+def build_tree(tree: Path) -> None:
+    archive = subprocess.run(["git", "archive", RELEASE, *RELEASED_PATHS], cwd=ROOT, check=True, stdout=subprocess.PIPE)
     tree.mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
 
@@ -48,21 +48,19 @@ def build_tree(commit: str, tree: Path) -> None:
 
 
 def current_paths(root: Path) -> list[Path]:
-    paths = (path for pattern in CURRENT_PATHS for path in root.glob(pattern))
-    # Go keeps tests next to the implementation, and `export_test.go` depends on the latter.
-    return [path for path in paths if not path.name.endswith("_test.go") or path.name == "export_test.go"]
+    return [path for pattern in CURRENT_PATHS for path in root.glob(pattern)]
 
 
-def is_unchanged(commit: str, paths: list[str]) -> bool:
+def is_unchanged(paths: list[str]) -> bool:
     """Whether the checkout has the release's files. `PAGE#LANGUAGE` stands for a page's code blocks in that language."""
     for entry in paths:
         path, _, language = entry.partition("#")
         if not language:
-            if subprocess.run(["git", "diff", "--quiet", commit, "--", path], cwd=ROOT).returncode != 0:
+            if subprocess.run(["git", "diff", "--quiet", RELEASE, "--", path], cwd=ROOT).returncode != 0:
                 return False
             continue
 
-        released = subprocess.check_output(["git", "show", f"{commit}:{path}"], cwd=ROOT, text=True)
+        released = subprocess.check_output(["git", "show", f"{RELEASE}:{path}"], cwd=ROOT, text=True)
         current = (ROOT / path).read_text() if (ROOT / path).exists() else ""
         if code_blocks(released, language) != code_blocks(current, language):
             return False
