@@ -54,15 +54,20 @@ def run_workload(cluster: Cluster) -> dict[str, Any]:
     if level >= 12:
         contention.repair_input()
         contention.change_input()
+    elif level < 7:
+        contention.bury_input()
+    elif level < 11:
+        contention.remove_input()
     contention.run(12)
     wait_for_retries(cluster)
-    (last,) = cluster.submit(task(queue="last", name="last"))
+    cluster.submit(task(queue="last", name="last"))
 
     cluster.until("node 3 has applied the tail", lambda: len({applied(cluster, node) for node in NODES}) == 1)
     cluster.flush(3)
+    jobs = [job["id"] for job in cluster.get("/v1/jobs?fields=id&limit=1000")["jobs"]]
     return {
         "feature_level": level,
-        "jobs": {job: cluster.get(f"/v1/jobs/{job}") for job in range(1, last + 1)},
+        "jobs": {job: cluster.get(f"/v1/jobs/{job}") for job in jobs},
         "leases": contention.leases(),
         "outputs": dict.fromkeys(commands, OUTPUT_LINES) if level >= OUTPUT_FILES_LEVEL else {},
         "submissions": submissions,

@@ -31,11 +31,12 @@ class Contention:
         if self.level >= 11:
             cluster.put("/v1/queues/red", fair=True)
         for worker, cores in CORES.items():
-            licenses = {"named_resources": {"license": 2}} if self.level >= 11 else {}
-            resources = {"cores": cores, "ram_mb": cores * RAM_MB_PER_CORE}
-            cluster.put(
-                f"/v1/workers/{worker}", kind="task", host=worker, slots=8, resources=resources, ttl_ms=DAY_MS, **licenses
-            )
+            entry = {"kind": "task", "host": worker, "slots": 8, "resources": {"cores": cores, "ram_mb": cores * RAM_MB_PER_CORE}}
+            if self.level >= 11:
+                entry["named_resources"] = {"license": 2}
+            else:
+                entry |= {"kind": "runner", "metadata": {"queues": QUEUES, "kinds": ["task"]}}
+            cluster.put(f"/v1/workers/{worker}", **entry, ttl_ms=DAY_MS)
 
     def run(self, rounds: int) -> None:
         for _ in range(rounds):
@@ -88,11 +89,23 @@ class Contention:
             held.remove(grant)
             lease = {grant["job"]: grant["lease"]}
             if self.random.random() < 0.15:
-                # Exit code 128 is retried since level 7.
                 exit_code = self.random.choice([1, 128])
                 self.cluster.report(lease, "finish", outcome="failure", fail_reason="exit_nonzero", exit_code=exit_code)
             else:
                 self.cluster.report(lease, "finish", outcome="success", result=grant["lease"])
+
+    def bury_input(self) -> None:
+        """Buries a failed job. Since level 7, a job that depends on its failure then competes for the workers."""
+        alert = task(queue="red", name="alert", priority=9, depends=[[-1, ["error"]]])
+        source, _ = self.cluster.submit(task(queue="inputs", name="buried-source", retries=0, on_failure="bury"), alert)
+        self.cluster.report(self.cluster.claim(source), "finish", outcome="failure", fail_reason="exit_nonzero", exit_code=1)
+
+    def remove_input(self) -> None:
+        """Depends on a job that has deleted itself. Since level 15, that job stays for its reader, so the new job takes an ID."""
+        reader = task(queue="readers", name="reader", depends=[[-1, ["success"]]])
+        source, _ = self.cluster.submit(task(queue="inputs", name="removed-source"), reader)
+        self.cluster.report(self.cluster.claim(source), "finish", outcome="success", remove=True)
+        self.cluster.call("POST", "/v1/jobs", {"jobs": [{**reader, "depends": [[source, ["success"]]]}]})
 
     def repair_input(self) -> None:
         """Reruns a failed job. Since level 14, its dependent follows the rerun, and competes for the workers."""

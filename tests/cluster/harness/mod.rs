@@ -68,8 +68,7 @@ pub use oracle::Oracle;
 pub use power::SurvivingWrites;
 pub use process::Process;
 pub use releases::{
-    LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_12, RELEASE_0_13, RELEASE_0_14, cache_directory,
-    released_program,
+    LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_14, cache_directory, released_program,
 };
 pub use session::{Session, scenario, scenarios};
 pub use skip::{Tier, skip, skip_outside_scripts, skip_unless_root};

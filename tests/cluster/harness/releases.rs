@@ -11,10 +11,6 @@ pub const LATEST_RELEASE_LEVEL: u32 = 15;
 /// The commit of version 0.11.0, the last release without the protocols and fields that 0.12.0 added. Tests of the
 /// fallbacks for such nodes need this release, whichever release is the latest.
 pub const RELEASE_0_11: &str = "44643c4";
-/// The commit of version 0.12.0, the last release whose workflows have no step outcomes.
-pub const RELEASE_0_12: &str = "ed7d29d";
-/// The commit of version 0.13.0, the last release that stores signals by name instead of in one mailbox.
-pub const RELEASE_0_13: &str = "0ba8ba4";
 /// The commit of version 0.14.0, the first release with receipts and continuations.
 pub const RELEASE_0_14: &str = "d97d3ad";
 

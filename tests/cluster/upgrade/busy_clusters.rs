@@ -104,7 +104,7 @@ fn lost_successes(fixture: &Fixture, cluster: &Cluster) -> usize {
 fn assert_outputs_are_whole(fixture: &Fixture, cluster: &Cluster) {
     for (id, lines) in fixture.answers["outputs"].as_object().expect("the outputs are listed by job") {
         let expected: String = (1..=lines.as_u64().expect("a number")).map(|line| format!("{line}\n")).collect();
-        let output = raftq_ok(cluster, &["output", id]);
+        let output = raftq_ok(cluster, &["logs", id]);
         assert!(output.stdout == expected, "job {id} has {} bytes: {}", output.stdout.len(), output.stderr);
     }
 }

@@ -13,6 +13,8 @@ use crate::harness::{Cli, CliOutput, Cluster, Session, fixtures::Archive, skip_u
 
 /// The first level with `submit --once`.
 const ONCE_LEVEL: u32 = 4;
+/// The first level whose keys the nodes completed. Only a submission finds the earlier keys, and a dry run does not.
+const COMPLETE_KEYS_LEVEL: u32 = 7;
 
 #[derive(Clone, Deserialize)]
 struct Submission {
@@ -35,9 +37,11 @@ fn resubmit_work_of_each_release_repeats_only_changes() {
         assert!(!submissions.is_empty());
 
         for (name, submission) in &submissions {
-            let dry_run = submit(&cluster, submission, &["--dry-run"]);
-            let runs_nothing = dry_run.stderr.contains(" 0 new") || dry_run.stderr.contains("would keep");
-            assert!(runs_nothing, "{name}: {}", dry_run.combined());
+            if fixture.feature_level() >= COMPLETE_KEYS_LEVEL {
+                let dry_run = submit(&cluster, submission, &["--dry-run"]);
+                let runs_nothing = dry_run.stderr.contains(" 0 new") || dry_run.stderr.contains("would keep");
+                assert!(runs_nothing, "{name}: {}", dry_run.combined());
+            }
             assert_eq!(job_ids(&submit(&cluster, submission, &[])), submission.jobs, "{name}");
         }
         let next = session.submit(&session.task(1));
