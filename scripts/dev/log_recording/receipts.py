@@ -21,7 +21,7 @@ def mailboxes(node: Node) -> None:
     lease = resume(node, job)
     node.report(lease, "record", steps=[first, second], receipt={})
     node.report(lease, "touch", log=[{"value": "reply"}], log_seq=1)
-    receipt = {"received": 1, "read": ["first"], "held": ["second"], "emitted": 1, "checksum": 7, "resume_after_ms": 1}
+    receipt = {"received": 1, "read": ["first"], "held": ["second"], "emitted": 1, "resume_after_ms": 1}
     suspend(node, lease, step("close", "signal"), receipt=receipt)
     node.wait_for_tick()
 

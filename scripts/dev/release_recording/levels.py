@@ -183,7 +183,7 @@ def continuation(cluster: Cluster) -> list[str]:
     cluster.report(lease, "record", steps=[deposit, {"name": "close", "type": "signal"}], receipt={})
     cluster.report(lease, "touch", log=[{"value": "balance"}], log_seq=1)
     version = cluster.get(f"/v1/jobs/{job}/replay?lease={lease[job]}")["version"]
-    cluster.report(lease, "suspend", since=version, steps=[], receipt={"held": ["deposit"], "emitted": 1, "checksum": 7})
+    cluster.report(lease, "suspend", since=version, steps=[], receipt={"held": ["deposit"], "emitted": 1})
     cluster.wait(job, "blocked")
     return [f"jobs/{job}/steps", f"jobs/{job}/steps/summary", f"jobs/{job}/stream"]
 

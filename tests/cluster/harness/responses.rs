@@ -4,16 +4,15 @@ use serde_json::Value;
 
 /// Fields that are relative to the time of the request.
 const TIMES: [&str; 6] = ["eta_ms", "heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
-/// Fields that releases have returned and this version does not. CHANGELOG.md names their replacements.
-const REMOVED: [&str; 2] = ["held_by", "seconds"];
+/// Fields whose content has deliberately changed since a release, as CHANGELOG.md describes.
+const CHANGED: [&str; 1] = ["held_by"];
 
-/// Compares two responses, ignoring new fields and the [`REMOVED`] ones.
+/// Compares two responses, ignoring new fields.
 pub fn compare_responses(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
     match (then, now) {
         (Value::Object(then), Value::Object(now)) => {
-            let is_removed = |field: &str| REMOVED.contains(&field) && !now.contains_key(field);
-            for (field, then) in then.iter().filter(|(field, _)| !TIMES.contains(&field.as_str()) && !is_removed(field))
-            {
+            let is_compared = |field: &str| !TIMES.contains(&field) && !CHANGED.contains(&field);
+            for (field, then) in then.iter().filter(|(field, _)| is_compared(field)) {
                 compare_responses(&format!("{place}.{field}"), then, now.get(field).unwrap_or(&Value::Null), found);
             }
         }

@@ -286,7 +286,6 @@ fn resume_continuation(release: &Fixture, session: &Session) {
     let grant = claim(session, "accounts");
     assert_eq!(grant["job"]["id"], id);
     assert_eq!(grant["replay"]["emitted"], 1);
-    assert_eq!(grant["replay"]["checksum"], 7);
 
     let waits = ["stored", "new"].map(|name| json!({"name": name, "type": "signal", "signal": "deposit"}));
     report(session, &grant, json!({"do": "record", "steps": waits, "receipt": {}}));
