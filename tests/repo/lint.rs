@@ -25,7 +25,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("superseded_by", SUCCESSOR_OWNERS),
     ("Standing", SUCCESSOR_OWNERS),
     ("keys::LatestContinuation", SUCCESSOR_OWNERS),
-    ("replaced_by", &["src/types/", "src/core/", "src/api/src/messages/", "src/compat.rs"]),
+    ("replaced_by", &["src/types/", "src/core/", "src/api/src/messages/"]),
 ];
 /// Other code asks the questions in `src/types/src/job/successors.rs` and `src/core/src/query/successors.rs`.
 const SUCCESSOR_OWNERS: &[&str] = &["src/types/", "src/core/"];

@@ -162,7 +162,7 @@ impl Call {
         Self { parent_job: id, ..self }
     }
 
-    /// Asks the node to relay a status request to another member. Older nodes respond with their own status.
+    /// Asks the node to relay a status request to another member.
     #[doc(hidden)]
     pub fn relayed_to(self, member: u64) -> Self {
         Self { member: Some(member), ..self }

@@ -61,6 +61,8 @@ mod transport;
 mod worker;
 
 #[cfg(test)]
+mod mock_node;
+#[cfg(test)]
 mod tests;
 
 use std::{
@@ -298,8 +300,8 @@ impl Client {
     /// Creates an equivalent client for another runtime. A connection is driven by the runtime that opened the
     /// connection, so a shared pool would stall whenever either runtime is blocked.
     fn with_own_connections(&self) -> Result<Self, ClientError> {
-        let ClientInner { options, security, files, transport, nodes, .. } = &*self.shared;
-        let transport = transport.with_own_connections(security.connector());
+        let ClientInner { options, security, files, nodes, .. } = &*self.shared;
+        let transport = Transport::new(security.connector());
         let client = Self::with_transport(options.clone(), security.clone(), Arc::clone(files), transport)?;
         client.copy_nodes_from(self);
         client.shared.nodes.prefer(nodes.current());
@@ -402,6 +404,7 @@ impl Client {
 
     /// Sends `call`, follows redirects to the leader, and retries until a response arrives or the deadline passes.
     pub async fn call(&self, call: Call) -> Result<Answer, ClientError> {
+        self.require_node("this call")?;
         let pooled = (call.is_write() && call.key().is_none()).then(|| self.shared.keys.acquire());
         let key = call.key().or_else(|| pooled.as_ref().map(PooledKey::text));
         let mut retry_state = RetryState::new(&self.shared, &call, key);

@@ -1,145 +1,17 @@
 //! Tests the client against nodes with scripted responses.
 
 use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex},
+    sync::{Arc, OnceLock},
     time::Duration,
 };
 
 use serde_json::{Value, json};
-use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
-    net::{TcpListener, TcpStream},
-    task::JoinHandle,
-    time::Instant,
+use tokio::{net::TcpListener, time::Instant};
+
+use crate::{
+    Call, Client, ClientError, Method, NewJob, Options,
+    mock_node::{LATER, MockNode, ScriptedReply, client, client_of},
 };
-
-use super::{Call, Client, ClientError, Method, Options};
-
-/// What a scripted node does with one request.
-enum ScriptedReply {
-    Respond(u16, Value),
-    /// 307 to another node.
-    Redirect(String),
-    /// Reads the request and closes the connection.
-    Drop,
-    /// Reads the request and never responds.
-    Hang,
-}
-
-/// A request that a node received.
-#[derive(Clone, Debug, PartialEq)]
-struct ReceivedRequest {
-    line: String,
-    key: Option<String>,
-    forward: Option<String>,
-    body: String,
-}
-
-struct MockNode {
-    address: String,
-    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for MockNode {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-impl MockNode {
-    async fn start(script: impl IntoIterator<Item = ScriptedReply>) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().unwrap().to_string();
-        let received_requests = Arc::default();
-        let script = Arc::new(Mutex::new(script.into_iter().collect::<VecDeque<_>>()));
-        let task = tokio::spawn(serve(listener, script, Arc::clone(&received_requests)));
-        Self { address, received_requests, task }
-    }
-
-    fn received_requests(&self) -> Vec<ReceivedRequest> {
-        self.received_requests.lock().expect("no holder of this lock panics").clone()
-    }
-
-    fn keys(&self) -> Vec<String> {
-        self.received_requests().into_iter().filter_map(|received| received.key).collect()
-    }
-}
-
-async fn serve(
-    listener: TcpListener,
-    script: Arc<Mutex<VecDeque<ScriptedReply>>>,
-    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
-) {
-    let mut connections = tokio::task::JoinSet::new();
-    while let Ok((stream, _)) = listener.accept().await {
-        connections.spawn(converse(stream, Arc::clone(&script), Arc::clone(&received_requests)));
-    }
-}
-
-async fn converse(
-    mut stream: TcpStream,
-    script: Arc<Mutex<VecDeque<ScriptedReply>>>,
-    received_requests: Arc<Mutex<Vec<ReceivedRequest>>>,
-) {
-    while let Some(request) = read_request(&mut stream).await {
-        received_requests.lock().expect("no holder of this lock panics").push(request);
-        let reply =
-            script.lock().expect("no holder of this lock panics").pop_front().expect("the script covers every request");
-        let (status, location, body) = match reply {
-            ScriptedReply::Respond(status, body) => (status, String::new(), body.to_string()),
-            ScriptedReply::Redirect(to) => (307, format!("location: http://{to}/v1/jobs\r\n"), "{}".into()),
-            ScriptedReply::Drop => return,
-            ScriptedReply::Hang => return std::future::pending().await,
-        };
-        let text = format!("HTTP/1.1 {status} X\r\n{location}content-length: {}\r\n\r\n{body}", body.len());
-        if stream.write_all(text.as_bytes()).await.is_err() {
-            return;
-        }
-    }
-}
-
-async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {
-    let mut bytes = Vec::new();
-    let head_end = loop {
-        if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
-            break end + 4;
-        }
-        if stream.read_buf(&mut bytes).await.ok()? == 0 {
-            return None;
-        }
-    };
-
-    let head = String::from_utf8(bytes[..head_end].to_vec()).expect("requests are text");
-    let header = |name: &str| {
-        head.lines()
-            .find_map(|line| line.strip_prefix(name).and_then(|rest| rest.strip_prefix(": ")))
-            .map(str::to_owned)
-    };
-
-    let length: usize = header("content-length").map_or(0, |length| length.parse().unwrap());
-    while bytes.len() < head_end + length {
-        stream.read_buf(&mut bytes).await.ok().filter(|read| *read > 0)?;
-    }
-    let body = String::from_utf8(bytes[head_end..].to_vec()).expect("JSON is text");
-    Some(ReceivedRequest {
-        line: head.lines().next().unwrap_or("").to_owned(),
-        key: header("idempotency-key"),
-        forward: header("raftq-forward"),
-        body,
-    })
-}
-
-fn client(nodes: &[&MockNode]) -> Client {
-    client_of(nodes.iter().map(|node| node.address.clone()).collect())
-}
-
-fn client_of(servers: Vec<String>) -> Client {
-    // An attempt that timed out on a slow machine would consume a scripted reply.
-    let options = Options { attempt: LATER, patience: Duration::from_millis(80), ..Options::new(servers) };
-    Client::new(options).unwrap()
-}
 
 fn write(within: Duration) -> Call {
     Call::write(Method::POST, "/v1/jobs", &json!({ "sleep": 1 }), Instant::now() + within).unwrap()
@@ -154,7 +26,6 @@ fn refusal(code: &str) -> Value {
 }
 
 const SOON: Duration = Duration::from_millis(400);
-const LATER: Duration = Duration::from_secs(20);
 
 /// An address on which no program listens.
 async fn nobody() -> String {
@@ -573,15 +444,25 @@ async fn upload_through_failing_proxy_reports_unknown_outcome_or_size() {
 
 #[tokio::test]
 async fn redirect_loop_backs_off() {
-    let first = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let address = first.local_addr().unwrap().to_string();
-    let second = MockNode::start((0..1000).map(|_| ScriptedReply::Redirect(address.clone()))).await;
-    let received_requests = Arc::default();
-    let script = (0..1000).map(|_| ScriptedReply::Redirect(second.address.clone())).collect::<VecDeque<_>>();
-    let task = tokio::spawn(serve(first, Arc::new(Mutex::new(script)), Arc::clone(&received_requests)));
-    let first = MockNode { address, received_requests, task };
+    let second_address = Arc::new(OnceLock::<String>::new());
+    let target = Arc::clone(&second_address);
+    let first = MockNode::start_with(move |_| ScriptedReply::Redirect(target.get().unwrap().clone())).await;
+    let second = MockNode::start((0..1000).map(|_| ScriptedReply::Redirect(first.address.clone()))).await;
+    second_address.set(second.address.clone()).unwrap();
 
     client(&[&first, &second]).call(read(SOON)).await.expect_err("no leader");
 
     assert!(first.received_requests().len() < 100, "{} requests", first.received_requests().len());
+}
+
+#[tokio::test]
+async fn concurrent_submissions_share_one_request_and_get_their_own_results() {
+    let node = MockNode::start([ScriptedReply::Respond(200, json!({ "results": [{ "id": 7 }, { "id": 8 }] }))]).await;
+    let client = client(&[&node]);
+
+    let submit = |kind| client.submit_job(NewJob::of_kind(kind, &())).into_future();
+    let jobs = futures::future::join_all([submit("first"), submit("second")]).await;
+
+    assert_eq!(jobs.into_iter().map(|job| job.unwrap().id().0).collect::<Vec<_>>(), [7, 8]);
+    assert_eq!(node.received_requests().len(), 1);
 }

@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::ClientError;
-use crate::{raw::connection::RESPONSE_BYTES_MAX, testing::MemoryNode};
+use crate::{raw::RESPONSE_BYTES_MAX, testing::InlineQueue};
 
 const IDLE_MAX: Duration = Duration::from_secs(60);
 
@@ -72,8 +72,8 @@ pub(super) type Body = UnsyncBoxBody<Bytes, io::Error>;
 
 pub(super) enum Transport {
     Http(Box<Connections>),
-    /// The test mode, in which requests never leave the process.
-    Memory(Arc<MemoryNode>),
+    /// The inline test mode, which sends no requests.
+    Inline(Arc<InlineQueue>),
 }
 
 pub(super) struct Connections {
@@ -101,19 +101,8 @@ impl Transport {
         }
     }
 
-    /// Creates a transport to the same cluster that shares no connection with this transport.
-    pub fn with_own_connections(&self, connector: Connector) -> Self {
-        match self {
-            Self::Http(_) => Self::new(connector),
-            Self::Memory(node) => Self::Memory(Arc::clone(node)),
-        }
-    }
-
     /// Sends the request and reads the full response, or returns why it did not arrive by `end`.
     pub async fn send(&self, request: Request<Body>, end: Instant) -> Result<Answer, TransportError> {
-        if let Self::Memory(node) = self {
-            return Ok(node.respond(request).await);
-        }
         match tokio::time::timeout_at(end, self.open(request)).await {
             Ok(response) => Answer::collect(response?, end).await,
             Err(_) => Err(TransportError::Silent),
@@ -123,7 +112,7 @@ impl Transport {
     /// Returns once the response headers have arrived. The body is read later.
     pub async fn open(&self, request: Request<Body>) -> Result<Response<Incoming>, TransportError> {
         let Self::Http(connections) = self else {
-            return Err(TransportError::NotSent("the test cluster does not support streams".into()));
+            return Err(TransportError::NotSent("a TestCluster sends no requests; use a TestNode".into()));
         };
         let response = connections.pool().request(request);
         response.await.map_err(|error| {

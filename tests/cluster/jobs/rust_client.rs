@@ -1,18 +1,15 @@
-//! The Rust client's typed API on a `TestNode`. Tests that also run on a `TestCluster` keep that model faithful.
+//! The Rust client's typed API on a `TestNode`.
 
 use std::{io::ErrorKind, net::TcpStream, time::Duration};
 
 use raftq_client::{
     Batch, Client, Failure, JobFilter, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, WaitError, Worker,
     api::{Depends, FinalStatuses, JobRef},
-    testing::{TestCluster, TestNode},
+    testing::TestNode,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::harness::BINARY;
-
-const HOUR: Duration = Duration::from_secs(3600);
-const DEADLINE: Duration = Duration::from_secs(120);
+use super::rust_fixture::{DEADLINE, HOUR, start_node};
 
 #[derive(Serialize, Deserialize)]
 enum Step {
@@ -25,10 +22,6 @@ impl Kind for Step {
     const NAME: &'static str = "step";
     const QUEUE: &'static str = "steps";
     type Output = ();
-}
-
-async fn start_node() -> TestNode {
-    TestNode::start_binary(BINARY).await.expect("a node")
 }
 
 async fn final_status(job: &JobHandle<()>) -> JobStatus {
@@ -67,12 +60,10 @@ async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>>
 }
 
 #[tokio::test]
-async fn fail_jobs_in_memory_and_on_node_gives_same_statuses() -> anyhow::Result<()> {
+async fn fail_jobs_gives_dependents_matching_statuses() -> anyhow::Result<()> {
     use JobStatus::{Buried, Canceled, Error, Success};
     let node = start_node().await;
-    for client in [node.client(), TestCluster::new().client()] {
-        assert_eq!(run_failure_scenarios(client).await?, [Error, Success, Buried, Success, Canceled, Success]);
-    }
+    assert_eq!(run_failure_scenarios(node.client()).await?, [Error, Success, Buried, Success, Canceled, Success]);
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The Rust client's workflows on a `TestNode`. Tests that also run on a `TestCluster` keep that model faithful.
+//! The Rust client's workflows on a `TestNode`.
 
 use std::{future::pending, time::Duration};
 
@@ -6,14 +6,12 @@ use anyhow::Context;
 use raftq_client::{
     Batch, Client, Failure, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, ResultError, Task, WaitError,
     Worker,
-    testing::{TestCluster, TestNode},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use crate::harness::BINARY;
+use super::rust_fixture::{DEADLINE, start_node};
 
-const DEADLINE: Duration = Duration::from_secs(120);
 const SHORT: Duration = Duration::from_millis(100);
 /// More than one page of results, and than one request of the waiter.
 const MANY: u64 = 1001;
@@ -119,10 +117,6 @@ async fn with_worker(
     result.context("the worker stopped early")??
 }
 
-async fn start_node() -> TestNode {
-    TestNode::start_binary(BINARY).await.expect("a node")
-}
-
 async fn error_of(job: &JobHandle) -> String {
     match job.wait().await {
         Err(WaitError::Failed(failure)) => failure.error.expect("an error"),
@@ -186,23 +180,6 @@ async fn run_workflows_on_node_with_one_slot_follows_rules() -> anyhow::Result<(
     let client = node.client();
     with_worker(&client, 1, Box::pin(check_rules(&client))).await?;
     with_worker(&client, 1, Box::pin(check_dropped_steps(&client))).await
-}
-
-#[tokio::test]
-async fn run_workflows_in_memory_follows_same_rules() -> anyhow::Result<()> {
-    let cluster = TestCluster::new();
-    let client = cluster.client();
-    let clock = async {
-        let mut ticks = tokio::time::interval(Duration::from_millis(1));
-        loop {
-            ticks.tick().await;
-            cluster.advance(ticks.period());
-        }
-    };
-    tokio::select! {
-        result = with_worker(&client, 1, Box::pin(check_rules(&client))) => result,
-        never = clock => never,
-    }
 }
 
 #[tokio::test]

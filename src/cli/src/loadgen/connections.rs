@@ -2,10 +2,7 @@
 
 use std::{cell::RefCell, io, rc::Rc};
 
-use raftq_client::raw::{
-    connection::{RawConnection, RawRequest},
-    pipelined::{PipelinedAnswer, PipelinedConnection},
-};
+use raftq_client::raw::{RawAnswer, RawConnection, RawRequest};
 use raftq_common::net::NodeConnection;
 use tokio::sync::Mutex;
 
@@ -27,10 +24,10 @@ pub struct ConnectionOptions {
 /// A connection shared by several loops. The first loop to need the connection opens it while the other loops wait.
 pub type SharedConnection = Rc<(RefCell<Option<MultiplexedConnection>>, Mutex<()>)>;
 
-/// A connection with several requests in flight.
+/// A connection for several loops. With HTTP/1.1, their requests take turns.
 #[derive(Clone)]
 pub enum MultiplexedConnection {
-    Pipelined(PipelinedConnection),
+    Http1(Rc<RawConnection>),
     Http2(Rc<Http2Connection>),
 }
 
@@ -72,19 +69,18 @@ impl LoopConnections {
         target: &TargetCluster,
         node: &str,
         request: RawRequest<'_>,
-    ) -> io::Result<PipelinedAnswer> {
+    ) -> io::Result<RawAnswer> {
         match &mut self.mode {
             ConnectionMode::Dedicated { connections, current } => {
                 let connection = match &mut connections[*current] {
                     Some(connection) => connection,
-                    none => none.insert(RawConnection::over(self.options.open(target, node).await?)),
+                    none => none.insert(RawConnection::handshake(self.options.open(target, node).await?).await?),
                 };
-                let response = connection.exchange(request).await?;
-                Ok(PipelinedAnswer { status: response.status, leader: response.leader, body: response.body.to_vec() })
+                connection.exchange(request).await
             }
             ConnectionMode::Shared { connection, used } => {
                 match used.insert(self.options.open_shared(connection, target, node).await?) {
-                    MultiplexedConnection::Pipelined(connection) => connection.exchange(request).await,
+                    MultiplexedConnection::Http1(connection) => connection.exchange(request).await,
                     MultiplexedConnection::Http2(connection) => Box::pin(connection.exchange(request)).await,
                 }
             }
@@ -138,7 +134,7 @@ impl ConnectionOptions {
         let connection = if self.http2 {
             MultiplexedConnection::Http2(Rc::new(Box::pin(Http2Connection::handshake(opened)).await?))
         } else {
-            MultiplexedConnection::Pipelined(PipelinedConnection::over(opened))
+            MultiplexedConnection::Http1(Rc::new(RawConnection::handshake(opened).await?))
         };
         Ok(shared.borrow_mut().insert(connection).clone())
     }
@@ -147,14 +143,14 @@ impl ConnectionOptions {
 impl MultiplexedConnection {
     fn is_broken(&self) -> bool {
         match self {
-            Self::Pipelined(connection) => connection.is_broken(),
+            Self::Http1(connection) => connection.is_broken(),
             Self::Http2(connection) => connection.is_broken(),
         }
     }
 
     fn ptr_eq(&self, other: &Self) -> bool {
         match (self, other) {
-            (Self::Pipelined(one), Self::Pipelined(other)) => one.is(other),
+            (Self::Http1(one), Self::Http1(other)) => Rc::ptr_eq(one, other),
             (Self::Http2(one), Self::Http2(other)) => Rc::ptr_eq(one, other),
             _ => false,
         }
@@ -162,7 +158,7 @@ impl MultiplexedConnection {
 
     fn node(&self) -> &str {
         match self {
-            Self::Pipelined(connection) => connection.node(),
+            Self::Http1(connection) => connection.node(),
             Self::Http2(connection) => &connection.node,
         }
     }

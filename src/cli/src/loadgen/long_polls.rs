@@ -10,7 +10,7 @@ use raftq_api::{
     JobId, WAIT_MS_MAX,
     endpoints::{Claim, Endpoint, ShowMetrics, WaitJob, WaitQuery},
 };
-use raftq_client::raw::connection::{RawConnection, RawRequest};
+use raftq_client::raw::{RawConnection, RawRequest};
 use raftq_common::os::rlimit;
 use tokio::{task::JoinSet, time::Instant};
 
@@ -60,7 +60,7 @@ impl LongPolls {
         let claims = (0..claims).map(|_| LongPoll::claim(claim.clone()));
         for request in claims.chain(jobs.iter().map(|id| LongPoll::wait_for(*id))) {
             // Connect sequentially, because the kernel's accept queue is short.
-            let connection = RawConnection::over(target.open(&leader).await?);
+            let connection = RawConnection::handshake(target.open(&leader).await?).await?;
             waiting.tasks.spawn(repeat(connection, request));
         }
         waiting.wait_until_pending(target, &leader).await?;
@@ -104,13 +104,13 @@ impl LongPoll {
     }
 }
 
-async fn repeat(mut connection: RawConnection, request: LongPoll) -> io::Result<()> {
+async fn repeat(connection: RawConnection, request: LongPoll) -> io::Result<()> {
     loop {
         let LongPoll { method, path, body } = &request;
         let request = RawRequest { method, path, key: None, local: false, timeout_ms: WAIT_MS_MAX, body };
         let response = connection.exchange(request).await?;
         if response.status >= 300 {
-            let text = String::from_utf8_lossy(response.body).into_owned();
+            let text = String::from_utf8_lossy(&response.body).into_owned();
             return Err(io::Error::other(format!("{}: {text}", response.status)));
         }
     }
@@ -118,11 +118,11 @@ async fn repeat(mut connection: RawConnection, request: LongPoll) -> io::Result<
 
 /// The number of waiting requests, as the node counts them.
 async fn pending_count(target: &TargetCluster, node: &str) -> Result<u64, LoadError> {
-    let mut connection = RawConnection::over(target.open(node).await?);
+    let connection = RawConnection::handshake(target.open(node).await?).await?;
     let method = &Method::GET;
     let path = ShowMetrics::ROUTE.path;
     let request = RawRequest { method, path, key: None, local: true, timeout_ms: WAIT_MS_MAX, body: b"" };
-    let metrics = String::from_utf8_lossy(connection.exchange(request).await?.body).into_owned();
+    let metrics = String::from_utf8_lossy(&connection.exchange(request).await?.body).into_owned();
     let value = |name: &str| {
         let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
         line.and_then(|value| value.parse::<u64>().ok()).unwrap_or(0)

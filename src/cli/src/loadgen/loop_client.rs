@@ -5,7 +5,7 @@ use std::{io, time::Duration};
 
 use hyper::Method;
 use raftq_api::{ErrorBody, ErrorEnvelope};
-use raftq_client::raw::connection::RawRequest;
+use raftq_client::raw::RawRequest;
 use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 

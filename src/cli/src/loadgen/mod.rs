@@ -12,7 +12,7 @@
 //! response. By default, every write carries an idempotency key and is retried with the same key, as any client should
 //! do.
 //!
-//! The generator is one thread with simple connections ([`raftq_client::raw::connection::RawConnection`]), because it
+//! The generator is one thread with simple connections ([`raftq_client::raw::RawConnection`]), because it
 //! usually shares the machine with the nodes.
 //!
 //! `raftq bench` and `raftq drill` (`src/cli/src/commands/bench/mod.rs`) create the jobs that a run needs, verify them

@@ -1,17 +1,10 @@
 //! Executes the suite's requests with the client's public API.
 
-use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use std::time::Duration;
 
 use raftq_client::{
-    Batch, Client, ClientBuilder, ClientError, JobHandle, JobStatus, NewJob, Next, Schedule,
+    Batch, Client, ClientBuilder, ClientError, JobHandle, NewJob, Schedule,
     api::{Depends, JobId},
-    testing::TestCluster,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -21,9 +14,6 @@ use crate::{
     handlers,
     output::{DriverError, emit},
 };
-
-/// Longer than any backoff.
-const SIMULATION_STEP: Duration = Duration::from_secs(86_400);
 
 #[derive(Clone)]
 pub struct Driver {
@@ -49,7 +39,6 @@ pub enum Request {
     GroupResults { group: String },
     Schedule { name: String, cron: String, job: Job },
     Work(WorkerSettings),
-    Simulate { job: Job },
     Stop,
 }
 
@@ -164,7 +153,6 @@ impl Driver {
                     self.stopped.cancel();
                 });
             }
-            Request::Simulate { job } => return Ok(simulate(job).await?),
             Request::Stop => self.stop.cancel(),
         }
         Ok(json!({}))
@@ -193,27 +181,6 @@ impl From<Job> for NewJob {
             new_job = new_job.expire(Duration::from_millis(ms));
         }
         job.meta.into_iter().flatten().fold(new_job, |new_job, (name, value)| new_job.meta(&name, value))
-    }
-}
-
-async fn simulate(job: Job) -> Result<Value, ClientError> {
-    let cluster = TestCluster::new();
-    let runs = Arc::new(AtomicU32::new(0));
-    let counter = Arc::clone(&runs);
-    let worker = handlers::worker(cluster.client()).queue(&job.queue).middleware(move |task, next: Next| {
-        counter.fetch_add(1, Ordering::Relaxed);
-        next.run(task)
-    });
-
-    let job = cluster.client().submit_job(NewJob::from(job)).await?;
-    loop {
-        cluster.drain(&worker).await?;
-        let info = job.info().await?;
-        if !matches!(info.status, JobStatus::Delayed | JobStatus::Blocked) {
-            let runs = runs.load(Ordering::Relaxed);
-            return Ok(json!({ "status": info.status, "reason": info.fail_reason, "runs": runs }));
-        }
-        cluster.advance(SIMULATION_STEP);
     }
 }
 

@@ -55,7 +55,7 @@ pub struct JobFailure {
     pub reason: Option<String>,
     /// The handler's error message.
     pub error: Option<String>,
-    /// The error in one line. Older nodes do not report it.
+    /// The error in one line.
     pub summary: Option<String>,
 }
 
@@ -88,8 +88,7 @@ impl<T> JobHandle<T> {
         self.outcome
     }
 
-    /// Returns the state in which the job has accepted a signal, if this handle comes from [`Client::signal`]. Older
-    /// clusters do not report the state.
+    /// Returns the state in which the job has accepted a signal, if this handle comes from [`Client::signal`].
     pub fn recipient_state(&self) -> Option<JobState> {
         self.recipient_state
     }
@@ -124,7 +123,7 @@ impl<T> JobHandle<T> {
         self.client.endpoint(KickJob(self.id)).execute().await
     }
 
-    /// Retries a workflow from this step, which runs again together with all later steps. Requires feature level 13.
+    /// Retries a workflow from this step, which runs again together with all later steps.
     pub async fn retry_from(&self, step: &str) -> Result<(), ClientError> {
         self.client.endpoint(RetryJob(self.id)).body(&RetryRequest { from_step: Some(step.into()) }).execute().await
     }
@@ -158,6 +157,11 @@ impl<T: DeserializeOwned> JobHandle<T> {
     ///
     /// If the job continues as a new job, this method returns the outcome of the last job in that chain.
     pub async fn wait(&self) -> Result<T, WaitError> {
+        if let Some(inline) = self.client.inline() {
+            let result = inline.outcome(self.id)?.map_err(WaitError::Failed)?;
+            return serde_json::from_str(result.get()).map_err(|error| WaitError::Decode(self.id, error));
+        }
+
         let mut job = waiter::wait_for_end(&self.client, self.id).await?;
         while let Some(continuation) = job.latest_continuation.or(job.continued_as) {
             job = waiter::wait_for_end(&self.client, continuation).await?;

@@ -42,11 +42,11 @@ pub enum JobStatus {
 #[non_exhaustive]
 pub struct JobInfo {
     pub id: JobId,
-    /// What is happening to the job. `None` if the node is too old, or reports a state that this release lacks.
+    /// What is happening to the job. `None` for a state that a later version of raftq added.
     #[serde(default, deserialize_with = "known_state")]
     pub state: Option<JobState>,
     pub status: JobStatus,
-    /// One short line, such as `mail(to="ann")`. `None` if the node is too old.
+    /// One short line, such as `mail(to="ann")`.
     pub title: Option<String>,
     /// The job's position in a sweep.
     pub index: Option<i64>,
@@ -70,7 +70,11 @@ impl JobInfo {
     /// A list contains only the fields that the request names.
     pub(super) const FIELDS: &[Field] = &[
         Field::Id,
+        Field::State,
         Field::Status,
+        Field::Title,
+        Field::Index,
+        Field::Params,
         Field::Kind,
         Field::Queue,
         Field::Attempts,
@@ -80,8 +84,6 @@ impl JobInfo {
         Field::StartedAt,
         Field::EndedAt,
     ];
-    /// The fields that older nodes reject.
-    pub(super) const NEWER_FIELDS: &[Field] = &[Field::State, Field::Title, Field::Index, Field::Params];
 }
 
 impl JobStatus {

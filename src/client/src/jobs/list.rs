@@ -71,17 +71,8 @@ impl JobFilter {
 impl Client {
     /// Lists the matching jobs. A long list takes several requests, so it is not a snapshot of one moment.
     pub async fn list_jobs(&self, filter: JobFilter) -> Result<Vec<JobInfo>, ClientError> {
-        match self.list_fields(filter.clone(), &[JobInfo::FIELDS, JobInfo::NEWER_FIELDS].concat()).await {
-            Err(ClientError::Refused(error)) if error.details.get("field").is_some_and(|field| field == "fields") => {
-                self.list_fields(filter, JobInfo::FIELDS).await
-            }
-            result => result,
-        }
-    }
-
-    async fn list_fields(&self, filter: JobFilter, fields: &[Field]) -> Result<Vec<JobInfo>, ClientError> {
         let limit = filter.limit.unwrap_or(usize::MAX);
-        let mut query = JobListQuery { fields: Some(Field::join(fields)), ..filter.query };
+        let mut query = JobListQuery { fields: Some(Field::join(JobInfo::FIELDS)), ..filter.query };
         let mut jobs = Vec::new();
         while jobs.len() < limit {
             query.limit = Some((limit - jobs.len()).min(PAGE_SIZE_MAX));

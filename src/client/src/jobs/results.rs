@@ -24,7 +24,7 @@ pub struct JobOutcome {
     pub reason: Option<String>,
     /// The job's error message, which can be shortened.
     pub error: Option<String>,
-    /// The error in one line. Older nodes do not report it.
+    /// The error in one line.
     pub summary: Option<String>,
     result: Option<Box<RawValue>>,
 }

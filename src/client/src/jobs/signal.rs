@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::value::to_raw_value;
 
 use super::{JobHandle, NewJob, handle::random_signal_key, new_job::encoding_error};
-use crate::{Client, ClientError, retry::is_unknown_route};
+use crate::{Client, ClientError};
 
 /// A signal from [`Client::signal`]. Awaiting it returns the job that has received it.
 #[must_use = "a signal is not sent until you await it"]
@@ -21,7 +21,7 @@ pub struct UniqueSignal {
 
 impl Client {
     /// Prepares a signal for the unfinished job with this [unique key](NewJob::unique). Without such a job, the call
-    /// fails with the code `not_found`, unless you use [`UniqueSignal::or_submit`]. Requires feature level 13.
+    /// fails with the code `not_found`, unless you use [`UniqueSignal::or_submit`].
     pub fn signal(&self, unique: &str, name: &str, value: impl Serialize) -> UniqueSignal {
         let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error));
         let request = value.map(|value| UniqueSignalRequest {
@@ -62,7 +62,7 @@ impl IntoFuture for UniqueSignal {
         let Self { client, request } = self;
         Box::pin(async move {
             let call = client.endpoint(SignalByKey).body(&request?);
-            let response: UniqueSignalResponse = call.fetch().await.map_err(explain_missing_route)?;
+            let response: UniqueSignalResponse = call.fetch().await?;
             let recipient_state = note_recipient(response.id, response.state);
             let outcome = if response.created { SubmitOutcome::Created } else { SubmitOutcome::Existing };
             Ok(JobHandle { client, id: response.id, outcome, recipient_state, output: PhantomData })
@@ -83,15 +83,4 @@ pub(super) fn note_recipient(job: JobId, state: Option<MaybeKnown<JobState>>) ->
         tracing::warn!(job = job.0, "the signal's recipient has failed, and reads the signal only after a retry");
     }
     Some(state)
-}
-
-/// An older node responds with `not_found`, which would read as if the job did not exist.
-fn explain_missing_route(error: ClientError) -> ClientError {
-    match error {
-        ClientError::Refused(refused) if is_unknown_route(&refused) => ClientError::Usage(
-            "cannot signal a job by its unique key: this requires feature level 13; upgrade the cluster to raftq 0.13.0"
-                .to_owned(),
-        ),
-        error => error,
-    }
 }

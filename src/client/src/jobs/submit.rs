@@ -152,7 +152,7 @@ impl Client {
     }
 
     async fn submit_one(&self, job: NewJob) -> Result<SubmitReceipt, ClientError> {
-        if job.can_merge() {
+        if job.can_merge() && self.inline().is_none() {
             let item = serde_json::to_vec(&job.into_spec()?).map_err(|error| encoding_error("the job", &error))?;
             let sender = running_job::current();
             let route = SubmitRoute { client: self.clone(), sender, batcher: self.shared.submissions.of(sender) };
@@ -168,6 +168,11 @@ impl Client {
         request: &JobBatch,
         key: Option<Arc<str>>,
     ) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
+        if let Some(inline) = self.inline() {
+            let receipt = |id| SubmitReceipt { id, outcome: SubmitOutcome::Created };
+            return Ok(inline.submit(request, key.as_deref())?.into_iter().map(|id| id.map(receipt)).collect());
+        }
+
         let mut call =
             self.endpoint(SubmitJobs).extended_body(request).map_call(|call| call.sent_by_job(running_job::current()));
         if let Some(key) = key {

@@ -236,22 +236,34 @@ fn deliver(waits: Vec<Wait>, polled: Result<Vec<JobRecord>, ClientError>) -> Vec
 #[cfg(test)]
 mod tests {
     use futures::{StreamExt, stream::FuturesUnordered};
+    use serde_json::json;
     use tokio::{runtime::Builder, time::timeout};
 
     use super::*;
-    use crate::{Batch, NewJob, testing::TestCluster};
+    use crate::mock_node::{MockNode, ScriptedReply, client};
 
-    async fn submit(client: &Client, count: usize) {
-        let batch: Batch = (0..count).map(|_| NewJob::of_kind("idle", &())).collect();
-        client.submit_batch(batch).await.unwrap();
+    /// Starts a node on which only the job `ended` has ended, and long polls for other jobs never return.
+    async fn node_where_ended(ended: usize) -> MockNode {
+        MockNode::start_with(move |request| {
+            let query = request.line.split(['?', ' ']).nth(2).expect("a query");
+            let mut parameters = form_urlencoded::parse(query.as_bytes());
+            let (_, ids) = parameters.find(|(name, _)| name == "ids").expect("a list of IDs");
+            if ids.split(',').any(|id| id == ended.to_string()) {
+                ScriptedReply::Respond(200, json!({ "jobs": [{ "id": ended, "status": "canceled" }] }))
+            } else if query.contains(&format!("wait_ms={}", millis(LONG_POLL))) {
+                ScriptedReply::Hang
+            } else {
+                ScriptedReply::Respond(200, json!({ "jobs": [] }))
+            }
+        })
+        .await
     }
 
     #[tokio::test]
     async fn wait_for_more_jobs_than_fit_rotates_through_all() {
-        let client = TestCluster::new().client();
         let count = POLLERS_MAX * JOBS_PER_POLL_MAX + 1;
-        submit(&client, count).await;
-        client.job::<()>(JobId(count as u64)).cancel().await.unwrap();
+        let node = node_where_ended(count).await;
+        let client = client(&[&node]);
 
         let mut waits: FuturesUnordered<_> = (1..=count as u64).map(|id| wait_for_end(&client, JobId(id))).collect();
         let ended = timeout(LONG_POLL, waits.next()).await.unwrap().unwrap().unwrap();
@@ -262,8 +274,8 @@ mod tests {
 
     #[tokio::test]
     async fn wait_while_every_poller_is_busy_does_not_wait_for_long_poll() {
-        let client = TestCluster::new().client();
-        submit(&client, 1).await;
+        let node = node_where_ended(2).await;
+        let client = client(&[&node]);
 
         let mut pending = Vec::new();
         for _ in 0..2 * POLLERS_MAX {
@@ -273,7 +285,7 @@ mod tests {
             tokio::task::yield_now().await;
         }
 
-        assert!(timeout(LONG_POLL / 2, wait_for_end(&client, JobId(2))).await.unwrap().is_err());
+        assert!(timeout(LONG_POLL / 2, wait_for_end(&client, JobId(2))).await.unwrap().is_ok());
     }
 
     #[test]
@@ -286,17 +298,16 @@ mod tests {
 
     #[test]
     fn wait_whose_poller_lost_its_runtime_continues() {
-        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().enable_time().build().unwrap());
-        let client = TestCluster::new().client();
+        let [first, second] = [(); 2].map(|()| Builder::new_current_thread().enable_all().build().unwrap());
+        let node = second.block_on(node_where_ended(1));
+        let client = client(&[&node]);
 
         let mut wait = Box::pin(wait_for_end(&client, JobId(1)));
         first.block_on(async {
-            submit(&client, 1).await;
             assert!(futures::poll!(&mut wait).is_pending());
         });
 
         drop(first);
-        second.block_on(client.job::<()>(JobId(1)).cancel()).unwrap();
 
         assert_eq!(second.block_on(wait).unwrap().status, JobStatus::Canceled);
     }

@@ -1,46 +1,29 @@
-//! Tests an application, with its real client, worker, handlers and middleware.
+//! Tests an application, with its real client, handlers and middleware.
 //!
-//! A [`TestNode`] is a real node, which behaves exactly like production and can skip time. A [`TestCluster`] is a
-//! simplified cluster in memory, which needs no binary. It is frozen: it gains no features, and warns about each job
-//! field that it does not model.
+//! A [`TestNode`] is a real node, which behaves exactly like production and can skip time. On a machine without a node,
+//! a [`TestCluster`] records submissions and calls plain handlers.
 
-#[cfg(test)]
-mod contract_tests;
-#[cfg(test)]
-mod feature_tests;
-mod group;
-mod node;
+mod inline;
 mod process;
-mod queue;
-mod results;
-#[cfg(test)]
-mod tests;
-mod warnings;
-mod workflow;
-#[cfg(test)]
-mod workflow_tests;
 
 use std::{sync::Arc, time::Duration};
 
-pub(crate) use node::MemoryNode;
+pub(crate) use inline::InlineQueue;
 pub use process::TestNode;
 
 use crate::{
     Client, ClientError, JobHandle, JobStatus, Kind, Options, Worker, credential_reload::CredentialFiles,
-    request::millis, security::SecurityConfig, transport::Transport,
+    security::SecurityConfig, transport::Transport,
 };
 
-/// An in-memory cluster with a clock that moves only when you [advance](TestCluster::advance) it.
+/// Records submissions, and calls their handlers inline.
 ///
-/// The cluster supports queues, priorities, delays, retries, unique keys, conflict policies, dependencies, groups,
-/// cancellation, time limits, progress, logs, checkpoints and workflows. As in a real cluster, a [`Worker`] never
-/// receives a job that requests resources.
-///
-/// Limit groups are not enforced, leases do not expire, and a schedule runs only through
-/// [`Client::run_schedule`]. The cluster warns about each option that it ignores. Use a [`TestNode`] to test those.
+/// A test can submit jobs, list them with [`TestCluster::jobs`], run them with [`TestCluster::drain`], and read the
+/// outcomes with [`JobHandle::wait`]. Everything else fails with a [`ClientError::Usage`] that names [`TestNode`]: steps,
+/// signals, other calls, waiting for an unfinished job, and options such as delays, unique keys and dependencies.
 #[derive(Clone, Default)]
 pub struct TestCluster {
-    node: Arc<MemoryNode>,
+    queue: Arc<InlineQueue>,
 }
 
 /// A job in a [`TestCluster`].
@@ -63,7 +46,7 @@ impl TestCluster {
     pub fn client(&self) -> Client {
         let options = Options::new(vec!["test-cluster.invalid:1".to_owned()]);
         let files = CredentialFiles::new(None, None);
-        let transport = Transport::Memory(Arc::clone(&self.node));
+        let transport = Transport::Inline(Arc::clone(&self.queue));
         Client::with_transport(options, SecurityConfig::default(), Arc::new(files), transport).expect("a valid address")
     }
 
@@ -73,33 +56,55 @@ impl TestCluster {
     /// If the payload of such a job cannot be decoded.
     pub fn jobs<K: Kind>(&self) -> Vec<TestJob<K>> {
         let client = self.client();
-        let jobs = self.node.inspect(|queue| queue.jobs.clone());
-        jobs.into_iter()
-            .filter(|job| job.kind() == K::NAME)
-            .map(|job| TestJob {
-                handle: client.job(job.id),
-                args: serde_json::from_str(job.spec.args.as_ref().map_or("null", |args| args.get()))
-                    .unwrap_or_else(|error| panic!("cannot decode the payload of job {}: {error}", job.id)),
-                status: job.status,
-                spec: job.spec,
-            })
-            .collect()
+        let jobs = self.queue.jobs().into_iter().filter(|job| job.kind() == K::NAME);
+        jobs.map(|job| TestJob {
+            handle: client.job(job.id),
+            args: serde_json::from_str(job.spec.args.as_ref().map_or("null", |args| args.get()))
+                .unwrap_or_else(|error| panic!("cannot decode the payload of job {}: {error}", job.id)),
+            status: job.status(),
+            spec: job.spec,
+        })
+        .collect()
     }
 
-    /// Runs a copy of `worker` until none of its jobs is due or running. The worker must use a client of this cluster.
+    /// Runs the jobs that `worker` serves one at a time, oldest first, including the jobs that they submit.
+    ///
+    /// # Errors
+    /// If the worker uses another client, or if a job needs a node: for a step, a retry, a snooze or an unsupported call,
+    /// even if its handler ignores the error. That job then has no outcome.
     pub async fn drain(&self, worker: &Worker) -> Result<(), ClientError> {
-        if !matches!(worker.transport(), Transport::Memory(node) if Arc::ptr_eq(node, &self.node)) {
+        if !worker.client().inline().is_some_and(|queue| Arc::ptr_eq(queue, &self.queue)) {
             let message = "cannot drain the test cluster: the worker uses another cluster; use TestCluster::client";
             return Err(ClientError::Usage(message.into()));
         }
-        let is_active =
-            |job: &queue::Job| (job.is_claimable() || job.lease.is_some()) && worker.serves(job.queue(), job.kind());
-        worker.clone().run_until(self.node.wait_until(|queue| !queue.jobs.iter().any(is_active))).await
+        worker.validate()?;
+
+        while let Some(job) = self.queue.start_next(|job| worker.serves(job.queue(), job.kind())) {
+            let outcome = worker.run_inline(job.id, &job.spec, job.submitted_at).await;
+            self.queue.finish(job.id, outcome)?;
+        }
+        Ok(())
     }
 
-    /// Advances the cluster's clock, which makes delayed jobs, retries, sleeps and the timeouts of signals due. It also
-    /// counts toward the time limits of running jobs, which otherwise expire in real time.
-    pub fn advance(&self, duration: Duration) {
-        self.node.change(|queue| queue.now_ms = queue.now_ms.saturating_add(millis(duration)));
+    /// Skipping time needs [`TestNode::advance`].
+    ///
+    /// # Panics
+    /// Always.
+    pub fn advance(&self, _duration: Duration) {
+        panic!("{}", self.queue.reject("skipping time"));
+    }
+}
+
+impl Client {
+    pub(crate) fn inline(&self) -> Option<&Arc<InlineQueue>> {
+        match &self.shared.transport {
+            Transport::Inline(queue) => Some(queue),
+            Transport::Http(_) => None,
+        }
+    }
+
+    /// Fails if this is the client of a [`TestCluster`].
+    pub(crate) fn require_node(&self, feature: impl std::fmt::Display) -> Result<(), ClientError> {
+        self.inline().map_or(Ok(()), |queue| Err(queue.reject(feature)))
     }
 }

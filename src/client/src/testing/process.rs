@@ -121,13 +121,11 @@ impl TestNode {
         let [api, peer] = free_addresses()?;
         let log = File::create(directory.0.join(LOG_FILE))?;
         let mut command = Command::new(binary);
-        command.args(["node", "--api", &api, "--peer", &peer, "--data-dir"]);
+        command.args(["node", "--test-clock", "--api", &api, "--peer", &peer, "--data-dir"]);
         command.arg(directory.0.join(DATA_DIRECTORY)).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTQ_")) {
             command.env_remove(name);
         }
-        // An older binary ignores the variable, but would reject the flag.
-        command.env("RAFTQ_TEST_CLOCK", "1");
         let process = Process::spawn(command).map_err(|error| {
             let message = format!("cannot run {}: {error}; install raftq or set RAFTQ_BIN", binary.display());
             io::Error::new(error.kind(), message)

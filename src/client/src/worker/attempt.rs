@@ -14,7 +14,7 @@ use super::{
     session::Session,
     stops::StopRequest,
     supervisor::Supervisor,
-    workflow::{self, HistoryPage, Protocol, RunSettings, Workflow},
+    workflow::{self, HistoryPage, RunSettings, Workflow},
 };
 use crate::error::unexpected_response;
 
@@ -47,15 +47,7 @@ pub(super) async fn run(session: Arc<Session>, mut grant: Grant, slot: Slot, gra
 }
 
 fn run_settings(session: &Session, grant: &Grant) -> RunSettings {
-    let protocol = if grant.job.step_outcomes {
-        Protocol::StepOutcomes
-    } else if session.capabilities().steps {
-        Protocol::Legacy
-    } else {
-        Protocol::NoSteps
-    };
     RunSettings {
-        protocol,
         failures: grant.job.failures,
         is_last_attempt: grant.job.last_attempt,
         final_run: grant.job.final_run.clone(),
@@ -86,16 +78,13 @@ impl Attempt {
         if listed.into_iter().chain(self.lease.stop).any(|request| request != StopRequest::Recall) {
             return false;
         }
-        // Without a cause, the release of a started job would fail a job that must not run twice.
-        !self.session.stopping.is_cancelled() || (self.is_started && !self.session.capabilities().release_causes)
+        !self.session.stopping.is_cancelled()
     }
 
     /// Ensures that the job is started and that enough of its lease remains.
     async fn confirm_lease(&mut self) -> Result<(), LeaseError> {
         if !self.is_started || self.lease.renewed_at.elapsed() > self.lease.duration / 2 {
-            // On an older cluster, a second `start` does not renew the lease.
-            let verb = if self.is_started && !self.session.capabilities().offers { "touch" } else { "start" };
-            self.lease.renew(lease::call(verb)).await?;
+            self.lease.renew(lease::call("start")).await?;
             self.is_started = true;
         }
         while self.lease.renewed_at.elapsed() > self.lease.duration * 2 / 3 {
@@ -210,7 +199,7 @@ impl Attempt {
     async fn send_record(
         &mut self,
         call: LeaseItem,
-        receipt: Option<Receipt>,
+        receipt: Receipt,
     ) -> Result<(HistoryPage, Option<u32>), LeaseError> {
         self.flush_updates().await;
         let since = call.since.clone();

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use raftq_api::{
-    Capabilities, ClaimRequest, JobId, LeaseId, ReplayState, StopCause, WallMs,
+    ClaimRequest, JobId, LeaseId, ReplayState, StopCause, WallMs,
     endpoints::{Claim, UpdateLeases, WithdrawOffers},
 };
 use raftq_types::error_code::ErrorCode;
@@ -45,7 +45,8 @@ pub(super) struct Grant {
     pub lease_ms: u64,
     #[serde(default)]
     pub started: bool,
-    pub replay: Option<ReplayState>,
+    #[serde(default)]
+    pub replay: ReplayState,
 }
 
 #[derive(Deserialize)]
@@ -62,8 +63,6 @@ pub(super) struct GrantedJob {
     pub grace_ms: Option<u64>,
     /// Decoded separately, so that one job's steps cannot invalidate a whole claim.
     pub steps: Option<Box<RawValue>>,
-    #[serde(default)]
-    pub step_outcomes: bool,
     #[serde(default)]
     pub last_attempt: bool,
     pub final_run: Option<FinalRun>,
@@ -84,8 +83,6 @@ struct ClaimResponse {
     #[serde(default)]
     jobs: Vec<Grant>,
     waited_ms: Option<u64>,
-    #[serde(default)]
-    capabilities: Capabilities,
 }
 
 #[derive(Deserialize)]
@@ -98,18 +95,9 @@ struct ItemResult {
     error: Option<ResponseError>,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum ClaimStage {
-    /// Asks only for the capabilities. A workflow that this claim received would have to run without them.
-    Probe,
-    /// Starts the jobs that are already waiting, which takes one request on any cluster.
-    First,
-    Offer,
-}
-
 /// Claims jobs until the shutdown begins or the cluster rejects the worker.
 pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError> {
-    let mut stage = ClaimStage::Probe;
+    let mut is_first = true;
     loop {
         let slots = tokio::select! {
             biased;
@@ -118,17 +106,12 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
         };
 
         let mut claim = ClaimRequest { max: Some(slots.len() as u32), ..session.claim.clone() };
-        if stage != ClaimStage::Probe {
-            claim.steps = session.capabilities().steps;
-            claim.step_outcomes = session.capabilities().step_outcomes;
-        }
-        match stage {
-            ClaimStage::Probe => claim.kinds = Some(Vec::new()),
-            ClaimStage::First => claim.start = true,
-            ClaimStage::Offer => {
-                claim.wait_ms = millis(LONG_POLL);
-                claim.start_rerunnable = session.capabilities().offers;
-            }
+        if is_first {
+            // Unlike an offer, this claim also starts the waiting jobs that must not run twice.
+            claim.start = true;
+        } else {
+            claim.wait_ms = millis(LONG_POLL);
+            claim.start_rerunnable = true;
         }
 
         let sent_at = Instant::now();
@@ -140,12 +123,8 @@ pub(super) async fn claim_jobs(session: &Arc<Session>) -> Result<(), ClientError
 
         match result {
             Ok(mut response) => {
-                stage = if stage == ClaimStage::Probe { ClaimStage::First } else { ClaimStage::Offer };
-                start_attempts(session, &claim, sent_at, &mut response, slots);
-            }
-            // The address can lead to an older cluster than before.
-            Err(error) if error.known_code() == Some(ErrorCode::Invalid) && (claim.start_rerunnable || claim.steps) => {
-                stage = ClaimStage::Probe;
+                is_first = false;
+                start_attempts(session, sent_at, &mut response, slots);
             }
             Err(error)
                 if matches!(
@@ -197,11 +176,8 @@ async fn end_claim_on_shutdown(session: &Session, claim: &ClaimRequest) {
     let limit = session.client.shared.options.timeout;
     if claim.wait_ms == 0 {
         sleep(limit).await;
-    } else if claim.start_rerunnable || session.capabilities().offers {
-        let _ = timeout(limit, withdraw_while_reachable(session)).await;
     } else {
-        // This cluster cannot withdraw a claim. Any jobs on their way are only reserved, so they use no attempt.
-        return;
+        let _ = timeout(limit, withdraw_while_reachable(session)).await;
     }
     tracing::warn!("cannot read the response to the last claim; any jobs in it will wait for their leases to expire");
 }
@@ -218,19 +194,10 @@ async fn withdraw_while_reachable(session: &Session) {
     }
 }
 
-/// Takes the capabilities and the jobs from the response to a claim that was first sent at `sent_at`.
-fn start_attempts(
-    session: &Arc<Session>,
-    claim: &ClaimRequest,
-    sent_at: Instant,
-    response: &mut ClaimResponse,
-    slots: Vec<Slot>,
-) {
-    session.set_capabilities(response.capabilities);
+/// Takes the jobs from the response to a claim that was first sent at `sent_at`.
+fn start_attempts(session: &Arc<Session>, sent_at: Instant, response: &mut ClaimResponse, slots: Vec<Slot>) {
     let granted_at = sent_at + Duration::from_millis(response.waited_ms.unwrap_or(0)).min(sent_at.elapsed());
-    for (mut grant, slot) in response.jobs.drain(..).zip(slots) {
-        // Older nodes omit this field.
-        grant.started |= claim.start;
+    for (grant, slot) in response.jobs.drain(..).zip(slots) {
         session.attempts.spawn(attempt::run(Arc::clone(session), grant, slot, granted_at));
     }
     session.responded.notify_one();
@@ -252,10 +219,8 @@ impl BatchRoute for Arc<Session> {
     async fn send(&self, request: BatchRequest<Slot>) -> Result<Vec<Result<LeaseStatus, ClientError>>, ClientError> {
         let slots = request.attachments;
         let mut body = batcher::begin_object("items", &request.items);
-        let Capabilities { steps, step_outcomes, .. } = self.capabilities();
-        let claim =
-            ClaimRequest { max: Some(slots.len() as u32), start: true, steps, step_outcomes, ..self.claim.clone() };
         if !slots.is_empty() && !self.stopping.is_cancelled() {
+            let claim = ClaimRequest { max: Some(slots.len() as u32), start: true, ..self.claim.clone() };
             body.extend_from_slice(b",\"claim\":");
             serde_json::to_writer(&mut body, &claim).expect("a claim has only strings and numbers");
         }
@@ -263,7 +228,7 @@ impl BatchRoute for Arc<Session> {
 
         let sent_at = Instant::now();
         let mut response = send_lease_calls(&self.client, body.into(), &request.key, request.deadline).await?;
-        start_attempts(self, &claim, sent_at, &mut response, slots);
+        start_attempts(self, sent_at, &mut response, slots);
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
     }
 }
@@ -295,7 +260,7 @@ impl ItemResult {
         if let Some(error) = self.error {
             return Err(error.into());
         }
-        let stop = StopRequest::decode(self.stop, self.cancel.as_deref());
+        let stop = self.stop.and_then(|cause| StopRequest::decode(cause, self.cancel.as_deref()));
         let duration = self.lease_ms.filter(|ms| *ms > 0).map(Duration::from_millis);
         Ok(LeaseStatus { stop, duration, steps: self.steps, failures: self.failures })
     }

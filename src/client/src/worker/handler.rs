@@ -49,7 +49,7 @@ impl Next {
                 let mut call = failure.to_lease_call(task.interrupt());
                 // The handler has had its chance to compensate. If a step has ended the attempt, its call replaces this one.
                 let is_own_error = task.interrupt().is_none() || failure.is_permanent();
-                call.raised_by_handler = task.has_step_outcomes() && call.fail_reason.is_some() && is_own_error;
+                call.raised_by_handler = call.fail_reason.is_some() && is_own_error;
 
                 if failure.failed_step().is_some() {
                     task.workflow().change(|run| run.note_passed_on_failure());

@@ -127,14 +127,14 @@ impl Lease {
     }
 
     /// Like [`Lease::renew`], for a call that stores steps and does not renew the lease.
-    pub async fn record(&mut self, call: LeaseItem, receipt: Option<Receipt>) -> Result<LeaseStatus, LeaseError> {
-        let status = self.retry(self.encode(call, receipt), None).await?;
+    pub async fn record(&mut self, call: LeaseItem, receipt: Receipt) -> Result<LeaseStatus, LeaseError> {
+        let status = self.retry(self.encode(call, Some(receipt)), None).await?;
         self.stop = status.stop.or(self.stop);
         Ok(status)
     }
 
-    /// Sends a call that a cluster at an older feature level rejects together with the rest of its request. The call
-    /// uses at most half of the remaining lease, which leaves time for an alternative.
+    /// Sends a call in a request of its own. The call uses at most half of the remaining lease, which leaves time for an
+    /// alternative if it fails.
     pub async fn send_alone(&self, call: LeaseItem) -> Result<(), ClientError> {
         let client = &self.session.client;
         let now = Instant::now();
@@ -145,12 +145,8 @@ impl Lease {
         result.error.map_or(Ok(()), |error| Err(error.into()))
     }
 
-    /// Completes a call for this lease and this cluster.
     fn address(&self, call: LeaseItem) -> LeaseItem {
-        let capabilities = self.session.capabilities();
-        let cause = call.cause.filter(|_| capabilities.release_causes);
-        let summary = call.summary.filter(|_| capabilities.summaries);
-        LeaseItem { job: self.job, lease: self.id, cause, summary, ..call }
+        LeaseItem { job: self.job, lease: self.id, ..call }
     }
 
     pub fn encode(&self, call: LeaseItem, receipt: Option<Receipt>) -> EncodedCall {

@@ -16,6 +16,7 @@ mod claim;
 mod contact;
 mod failure;
 mod handler;
+mod inline;
 mod job_slot;
 mod lease;
 mod session;
@@ -47,7 +48,7 @@ use self::{
     handler::{Handler, HandlerResult, Middleware},
     session::Session,
 };
-use crate::{Client, ClientError, Kind, transport::Transport};
+use crate::{Client, ClientError, Kind};
 
 const SLOTS_DEFAULT: u32 = 10;
 const GRACE_PERIOD_DEFAULT: Duration = Duration::from_secs(5);
@@ -193,6 +194,7 @@ impl Worker {
     /// # Errors
     /// The worker outlasts outages, and fails only if its configuration is invalid or its token is rejected.
     pub async fn run_until(self, shutdown: impl Future) -> Result<(), ClientError> {
+        self.client.require_node("a worker that runs by itself")?;
         self.validate()?;
         let stopping = CancellationToken::new();
         let _stop_on_drop = stopping.clone().drop_guard();
@@ -207,15 +209,6 @@ impl Worker {
         result.expect("the worker's thread runs no application code and does not panic")
     }
 
-    /// Returns whether this worker claims jobs of this kind from this queue.
-    pub(crate) fn serves(&self, queue: &str, kind: &str) -> bool {
-        self.served_queues().contains(queue) && self.handlers.contains_key(kind)
-    }
-
-    pub(crate) fn transport(&self) -> &Transport {
-        &self.client.shared.transport
-    }
-
     fn served_queues(&self) -> &BTreeSet<Arc<str>> {
         if self.queues.is_empty() { &self.queues_of_kinds } else { &self.queues }
     }
@@ -228,7 +221,7 @@ impl Worker {
         self
     }
 
-    fn validate(&self) -> Result<(), ClientError> {
+    pub(crate) fn validate(&self) -> Result<(), ClientError> {
         let problem = if let Some(kind) = self.duplicate_kind {
             format!("the kind '{kind}' has two handlers; give each kind a different name")
         } else if self.handlers.is_empty() {

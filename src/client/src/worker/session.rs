@@ -9,7 +9,7 @@ use std::{
 };
 
 use raftq_api::{
-    Capabilities, ClaimRequest, WorkerRef, WorkerRequest,
+    ClaimRequest, WorkerRef, WorkerRequest,
     endpoints::{EnterWorker, RemoveWorker},
 };
 use raftq_types::error_code::ErrorCode;
@@ -54,7 +54,7 @@ pub(super) struct Session {
     pub handlers: TaskTracker,
     pub stuck_handlers: StuckHandlers,
     pub stops: watch::Sender<StopList>,
-    /// Notified after each response that can change the capabilities or grant jobs.
+    /// Notified after each response that can grant jobs.
     pub responded: Notify,
     pub stop_timeout: Option<Duration>,
     /// The first step of a shutdown stops claims.
@@ -62,7 +62,6 @@ pub(super) struct Session {
     /// The second step interrupts the handlers.
     pub interrupting: CancellationToken,
     pub pending_work_timeout: Duration,
-    capabilities: watch::Sender<Capabilities>,
     histories: Mutex<HistoryCache>,
     contact_timeout: Duration,
     exit_when_stuck: Option<Duration>,
@@ -80,6 +79,8 @@ impl Session {
             worker: WorkerRef { id: id.into(), host: host.into(), pid, instance: None },
             queues: Some(worker.served_queues().iter().cloned().collect()),
             kinds: Some(worker.handlers.keys().cloned().collect()),
+            steps: true,
+            step_outcomes: true,
             ..ClaimRequest::default()
         };
 
@@ -106,7 +107,6 @@ impl Session {
             stopping,
             interrupting: CancellationToken::new(),
             pending_work_timeout: worker.pending_work_timeout,
-            capabilities: watch::Sender::default(),
             histories: Mutex::new(HistoryCache::new(worker.history_cache_bytes)),
             contact_timeout: worker.contact_timeout,
             exit_when_stuck: worker.exit_when_stuck,
@@ -130,15 +130,6 @@ impl Session {
 
     pub fn worker_id(&self) -> String {
         self.claim.worker.id.to_string()
-    }
-
-    /// Returns what the latest response listed.
-    pub fn capabilities(&self) -> Capabilities {
-        *self.capabilities.borrow()
-    }
-
-    pub fn set_capabilities(&self, capabilities: Capabilities) {
-        self.capabilities.send_if_modified(|known| std::mem::replace(known, capabilities) != capabilities);
     }
 
     pub fn has_free_slot(&self) -> bool {
@@ -185,13 +176,11 @@ impl Session {
             version: Some(env!("CARGO_PKG_VERSION").into()),
             slots: Some(self.slot_count),
             ttl_ms: Some(millis(REGISTRATION_TTL)),
+            queues: self.claim.queues.clone(),
+            kinds: self.claim.kinds.clone(),
             ..WorkerRequest::default()
         };
-        let mut capabilities = self.capabilities.subscribe();
         loop {
-            let declares = self.capabilities().declarations;
-            registration.queues = self.claim.queues.clone().filter(|_| declares);
-            registration.kinds = self.claim.kinds.clone().filter(|_| declares);
             let stuck = self.stuck_handlers.report();
             registration.metadata = stuck.map(|stuck| Map::from_iter([("stuck_handlers".to_owned(), json!(stuck))]));
 
@@ -201,7 +190,6 @@ impl Session {
             }
 
             tokio::select! {
-                _changed = capabilities.wait_for(|capabilities| capabilities.declarations != declares) => {}
                 () = self.stuck_handlers.wait_until(|report| report != stuck) => {}
                 () = sleep(REGISTRATION_TTL / 3) => {}
             }

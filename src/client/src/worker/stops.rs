@@ -27,13 +27,12 @@ pub(super) enum StopRequest {
 }
 
 impl StopRequest {
-    /// Interprets the fields `stop` and `cancel`. Older nodes send only `cancel`.
-    pub fn decode(cause: Option<StopCause>, signal: Option<&str>) -> Option<Self> {
+    /// Interprets the fields `stop` and `cancel`.
+    pub fn decode(cause: StopCause, signal: Option<&str>) -> Option<Self> {
         let reason = match cause {
-            Some(StopCause::Canceled) => Interrupt::Canceled,
-            Some(StopCause::Timeout) => Interrupt::TimedOut,
-            None if signal.is_some_and(|signal| signal != "none") => Interrupt::Canceled,
-            Some(StopCause::Recall) => return Some(Self::Recall),
+            StopCause::Canceled => Interrupt::Canceled,
+            StopCause::Timeout => Interrupt::TimedOut,
+            StopCause::Recall => return Some(Self::Recall),
             _ => return None,
         };
         Some(Self::Interrupt { reason, skips_grace: signal == Some("kill") })
@@ -45,7 +44,7 @@ pub(super) async fn watch(session: &Session) -> Infallible {
     let mut version = 0;
     let mut pause = ERROR_PAUSE_FIRST;
     loop {
-        while session.attempts.is_empty() || !session.capabilities().stop_requests {
+        while session.attempts.is_empty() {
             session.responded.notified().await;
         }
 
@@ -76,7 +75,7 @@ async fn poll(session: &Session, version: u64) -> Result<StopListResponse, Clien
 
 fn decode_list(list: &StopListResponse) -> StopList {
     let requests = list.stops.iter().filter_map(|view| {
-        StopRequest::decode(Some(view.stop), Some(&view.cancel)).map(|request| ((view.job, view.lease), request))
+        StopRequest::decode(view.stop, Some(&view.cancel)).map(|request| ((view.job, view.lease), request))
     });
     requests.collect()
 }
@@ -97,12 +96,5 @@ mod tests {
             decode_list(&list),
             StopList::from([((JobId(1), LeaseId(7)), timeout), ((JobId(2), LeaseId(7)), StopRequest::Recall)])
         );
-    }
-
-    #[test]
-    fn decode_result_of_older_node_treats_any_signal_as_cancellation() {
-        let canceled = |skips_grace| Some(StopRequest::Interrupt { reason: Interrupt::Canceled, skips_grace });
-        let requests = [None, Some("none"), Some("term"), Some("kill")].map(|signal| StopRequest::decode(None, signal));
-        assert_eq!(requests, [None, None, canceled(false), canceled(true)]);
     }
 }

@@ -72,19 +72,17 @@ impl Task {
     }
 
     /// Returns how many retries the job has used. If this equals [`Task::retries`], a failure is permanent. Unlike
-    /// [`Task::attempt`], the count excludes snoozes and lost leases, and each recorded step resets it. Older nodes do
-    /// not report the count.
+    /// [`Task::attempt`], the count excludes snoozes and lost leases, and each recorded step resets it.
     pub fn failures(&self) -> Option<u32> {
         self.workflow().inspect(|run| run.failures())
     }
 
-    /// Returns the job's retry limit, which older nodes do not report.
+    /// Returns the job's retry limit.
     pub fn retries(&self) -> Option<u32> {
         self.state.grant.job.retries
     }
 
-    /// Returns when the job was meant to start: its schedule's occurrence, its start time or its submission. Older
-    /// nodes do not report the time.
+    /// Returns when the job was meant to start: its schedule's occurrence, its start time or its submission.
     pub fn scheduled_at(&self) -> Option<SystemTime> {
         SystemTime::UNIX_EPOCH.checked_add(Duration::from_millis(self.state.grant.job.scheduled_at?.0))
     }
@@ -200,10 +198,6 @@ impl Task {
         self.state.interrupt.get_or_init(|| reason);
         self.state.interrupted.cancel();
         self.workflow().inspect(|run| run.wake_driver());
-    }
-
-    pub(super) fn has_step_outcomes(&self) -> bool {
-        self.state.grant.job.step_outcomes
     }
 
     pub(super) fn workflow(&self) -> &Workflow {

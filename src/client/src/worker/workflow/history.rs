@@ -44,7 +44,7 @@ pub(in crate::worker) struct HistoryPage {
 #[derive(Default)]
 pub(in crate::worker) struct History {
     steps: HashMap<Arc<str>, StoredStep>,
-    /// `None` if the job has no steps, or the cluster has no versions.
+    /// `None` if the job has no steps.
     pub version: Option<String>,
 }
 

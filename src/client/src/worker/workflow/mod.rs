@@ -38,7 +38,7 @@ pub(super) use self::{
     history::HistoryPage,
     outbox::rejection,
     replay::{follow_waits, load_history, read_remaining_pages},
-    run::{FinalRun, Protocol, RunSettings},
+    run::{FinalRun, RunSettings},
 };
 pub use self::{
     error::{StepError, StepErrorKind},

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// The options of [`Task::step_with`](crate::Task::step_with). A timeout and retries require feature level 13.
+/// The options of [`Task::step_with`](crate::Task::step_with).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct StepOptions {
@@ -23,8 +23,8 @@ impl StepOptions {
         Self { timeout: Some(timeout), ..self }
     }
 
-    /// Marks a step that undoes earlier steps. The step never receives a cancellation, and from feature level 14, only a
-    /// forced cancellation interrupts it.
+    /// Marks a step that undoes earlier steps. The step never receives a cancellation, and only a forced cancellation
+    /// interrupts it.
     pub fn compensation(self) -> Self {
         Self { is_compensation: true, ..self }
     }

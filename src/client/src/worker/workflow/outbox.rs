@@ -28,7 +28,6 @@ pub(super) struct Outbox {
     is_call_in_flight: bool,
     /// No step can start until everything that is queued has committed.
     blocks_next_step: bool,
-    was_used: bool,
 }
 
 impl Outbox {
@@ -57,10 +56,6 @@ impl Outbox {
         self.blocks_next_step
     }
 
-    pub fn was_used(&self) -> bool {
-        self.was_used
-    }
-
     /// Returns the steps of the next `record` call.
     pub fn take_call(&mut self) -> Vec<StepSpec> {
         self.is_call_requested = false;
@@ -84,7 +79,6 @@ impl Outbox {
 
     pub fn push(&mut self, step: StepSpec) {
         self.queue.push_back(step);
-        self.was_used = true;
     }
 
     pub fn hold_wait(&mut self, wait: StepSpec) {
@@ -102,7 +96,6 @@ impl Outbox {
     }
 
     pub fn release_waits(&mut self) {
-        self.was_used |= !self.held_waits.is_empty();
         self.queue.append(&mut self.held_waits);
     }
 

@@ -31,7 +31,7 @@ pub(in crate::worker) async fn load_history(session: &Session, task: &Task) -> R
     let mut first_page: HistoryPage = serde_json::from_str(granted.get())
         .map_err(|error| unexpected_response(format!("cannot decode the job's steps: {error}")))?;
     let mut history = History::default();
-    if let Some(cached) = cached.filter(|_| first_page.next.is_some() && task.has_step_outcomes()) {
+    if let Some(cached) = cached.filter(|_| first_page.next.is_some()) {
         history = cached;
         first_page = Box::pin(read_page(session, task, &changes_query(task, history.version.as_deref()))).await?;
     }

@@ -20,14 +20,9 @@ use super::{
     history::{StepOutcome, StepOutput, StepShape},
     run::{Run, StepCall, Turn},
 };
-use crate::{
-    ClientError, Failure, Kind, NewJob, Submit, Task,
-    request::millis,
-    worker::{task::encode, updates::truncate},
-};
+use crate::{ClientError, Failure, Kind, NewJob, Submit, Task, request::millis, worker::task::encode};
 
 const RESULT_BYTES_MAX: usize = 2 << 20;
-const NEEDS_STEP_OUTCOMES: &str = "this requires feature level 13; upgrade the cluster to raftq 0.13.0";
 
 tokio::task_local! {
     /// Set while [`Task::as_compensation`] polls its steps.
@@ -87,9 +82,7 @@ impl Task {
         let mut step = Step::new(self, name.as_ref());
         step.options = if step.options.is_compensation { options.compensation() } else { options };
         let shape = StepShape { step_type: StepType::Run, children: 0 };
-        if (options.timeout.is_some() || options.retries.is_some()) && !self.has_step_outcomes() {
-            step.fail_job(&format!("it has its own time limit or retries, and {NEEDS_STEP_OUTCOMES}"));
-        } else if step.admit(shape) {
+        if step.admit(shape) {
             step.open(shape, None);
         }
         let output = step.complete(run_code(code, options.timeout)).await?;
@@ -99,19 +92,13 @@ impl Task {
     /// Requests a final run if the job is canceled, in which the unfinished step fails with the reason `canceled` and
     /// later steps can compensate. Call this method before the first step. A job whose handler has received that failure
     /// ends as canceled.
-    ///
-    /// # Errors
-    /// A permanent failure, if the cluster is below feature level 13.
     pub fn compensate_on_cancel(&self) -> Result<(), Failure> {
-        if !self.has_step_outcomes() {
-            return Err(Failure::permanent(format!("cannot compensate on cancellation: {NEEDS_STEP_OUTCOMES}")));
-        }
         self.workflow().change(Run::compensate_on_cancel);
         Ok(())
     }
 
     /// Marks all steps in `steps` as [compensations](StepOptions::compensation), including children, sleeps and waits for
-    /// signals. Those three require feature level 15, and fail the job on an older cluster.
+    /// signals.
     pub async fn as_compensation<F: Future>(&self, steps: F) -> F::Output {
         IS_COMPENSATION.scope(true, steps).await
     }
@@ -171,9 +158,7 @@ impl<'a> Step<'a> {
         shape: StepShape,
         define: impl FnOnce() -> Result<StepSpec, ClientError>,
     ) -> StepOutcome {
-        if self.options.is_compensation && !self.task.workflow().inspect(Run::protects_waits) {
-            self.fail_job("a wait as a compensation requires feature level 15; upgrade the cluster to raftq 0.15.0");
-        } else if self.admit(shape) {
+        if self.admit(shape) {
             if shape.step_type == StepType::Children && shape.children == 0 {
                 return Ok(StepOutput::default());
             }
@@ -199,6 +184,10 @@ impl<'a> Step<'a> {
 
     /// Returns whether the step can proceed. If not, the run has ended.
     fn admit(&self, shape: StepShape) -> bool {
+        if let Err(error) = self.task.client().require_node("steps") {
+            self.fail_job(&error.to_string());
+            return false;
+        }
         if !self.check_scope() || self.task.workflow().inspect(Run::has_ended) {
             return false;
         }
@@ -264,7 +253,7 @@ impl<'a> Step<'a> {
             Err(failure) if self.is_final(&failure) => {
                 // The handler sees only what is recorded.
                 tracing::warn!(step = &*self.name, error = %failure, "step failed");
-                let spec = self.describe_failure(&failure);
+                let spec = failure.to_step_spec();
                 self.task.workflow().change(|run| run.keep_original_error(&self.name, failure));
                 spec
             }
@@ -272,13 +261,6 @@ impl<'a> Step<'a> {
         };
         let spec = StepSpec { name: Arc::clone(&self.name), wall_ms: Some(millis(elapsed)), ..spec };
         self.task.workflow().change(|run| run.record(spec));
-    }
-
-    fn describe_failure(&self, failure: &Failure) -> StepSpec {
-        if self.task.has_step_outcomes() {
-            return failure.to_step_spec();
-        }
-        StepSpec { error: Some(truncate(&failure.to_string()).into()), ..StepSpec::default() }
     }
 
     /// An ordinary error after an interrupt counts as its consequence, and not as the step's outcome.

@@ -1,4 +1,4 @@
-//! Keeps a step's backoff from delaying the job's other steps, from feature level 14.
+//! Keeps a step's backoff from delaying the job's other steps.
 //!
 //! A step's error ends the attempt, but any wait can resume the job before the retry is due. In that run, the step stays
 //! pending like a sleep.
@@ -43,7 +43,7 @@ impl Backoffs {
 impl Run {
     /// Returns how many retries a step has used. The progress of another branch resets only the job's count.
     pub fn failures_of(&self, name: &str) -> u32 {
-        let mut backoffs = self.settings.replay.iter().flat_map(|replay| &replay.backoffs);
+        let mut backoffs = self.settings.replay.backoffs.iter();
         let own_failures = backoffs.find(|backoff| &*backoff.name == name).map(|backoff| backoff.failures);
         self.failures().max(own_failures).unwrap_or(0)
     }

@@ -98,18 +98,18 @@ impl Run {
         let is_cancellation = |record: &StepRecord| {
             record.status == StepStatus::Error && record.reason.as_deref() == Some(REASON_CANCELED)
         };
-        let replay = self.settings.replay.as_ref();
+        let replay = &self.settings.replay;
         let cancellations = self.history.records().filter(|record| is_cancellation(record));
         let mut causes: BTreeSet<_> = cancellations.map(|record| Arc::clone(&record.name)).collect();
         if causes.is_empty() {
-            causes.extend(replay.and_then(|replay| replay.compensates_for.clone()));
+            causes.extend(replay.compensates_for.clone());
         }
         let is_final = self.settings.final_run.is_some();
         if !is_final && causes.is_empty() {
             return;
         }
 
-        let received = replay.and_then(|replay| replay.received).unwrap_or(u64::MAX);
+        let received = replay.received.unwrap_or(u64::MAX);
         // A sleep or a signal that no handler has received has had no effect.
         let counts = |record: &&StepRecord| {
             let has_effect = matches!(record.step_type, StepType::Run | StepType::Children);
@@ -118,7 +118,7 @@ impl Run {
 
         let outcomes = || self.history.records().filter(counts);
         let last = outcomes().max_by_key(|record| record.order).map(|record| Arc::clone(&record.name));
-        let interrupted = replay.and_then(|replay| replay.interrupted.clone()).unwrap_or_default();
+        let interrupted = replay.interrupted.clone().unwrap_or_default();
         self.catch_up = CatchUp {
             unreached: outcomes().map(|record| Arc::clone(&record.name)).collect(),
             landmarks: interrupted.iter().chain(&last).filter(|_| is_final).cloned().collect(),
@@ -214,7 +214,7 @@ impl Run {
         }
 
         let Some(step) = self.open.get(name) else { return false };
-        match self.settings.replay.as_ref().and_then(|replay| replay.interrupted.as_ref()) {
+        match &self.settings.replay.interrupted {
             Some(interrupted) => step.shape.step_type != StepType::Signal && !interrupted.contains(name),
             None => step.shape.step_type == StepType::Run && step.retries.is_none(),
         }

@@ -1,7 +1,7 @@
 //! The state of one run of a workflow. Nothing here waits or calls the application.
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
-//! when an idle handler gives up its slot. [`receipts`] and [`backoff`] add what feature level 14 needs, and
+//! when an idle handler gives up its slot. [`receipts`] reports what the handler has received. [`backoff`],
 //! [`catch_up`] and [`compensations`] hold the steps that must not start or fail yet. [`abandoned`] ends the wait for
 //! the handler to give up a step again.
 
@@ -9,7 +9,6 @@ mod abandoned;
 mod backoff;
 mod catch_up;
 mod compensations;
-mod legacy;
 mod receipts;
 mod recording;
 mod suspension;
@@ -43,16 +42,6 @@ use crate::{Failure, Interrupt};
 
 const NAME_BYTES_MAX: usize = 200;
 
-/// What the cluster supports for this run.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(in crate::worker) enum Protocol {
-    #[default]
-    NoSteps,
-    /// Feature level 12, which stores only results, errors and waits.
-    Legacy,
-    StepOutcomes,
-}
-
 /// Why a job without attempts left runs once more.
 #[derive(Clone, Deserialize)]
 pub(in crate::worker) struct FinalRun {
@@ -62,12 +51,10 @@ pub(in crate::worker) struct FinalRun {
 
 #[derive(Default)]
 pub(in crate::worker) struct RunSettings {
-    pub protocol: Protocol,
     pub failures: Option<u32>,
     pub is_last_attempt: bool,
     pub final_run: Option<FinalRun>,
-    /// `None` if the cluster takes no receipts.
-    pub replay: Option<ReplayState>,
+    pub replay: ReplayState,
     pub time_limit: Option<Duration>,
     pub pending_work_timeout: Duration,
 }
@@ -115,7 +102,6 @@ pub(in crate::worker) struct Run {
     /// When the driver must look at the run again.
     wake_at: Option<Instant>,
     time_limit_started_at: Option<Instant>,
-    legacy_commits: u64,
     failed_steps: Vec<Arc<str>>,
     /// The original errors of the failures that this run has recorded.
     original_errors: HashMap<Arc<str>, Failure>,
@@ -198,7 +184,7 @@ pub(in crate::worker) enum Progress {
 
 impl Run {
     pub fn new(settings: RunSettings) -> Self {
-        let backoffs = settings.replay.as_ref().map(Backoffs::new).unwrap_or_default();
+        let backoffs = Backoffs::new(&settings.replay);
         let unreplayed = backoffs.due.keys().cloned().collect();
         Self { settings, backoffs, unreplayed, time_limit_started_at: Some(Instant::now()), ..Self::default() }
     }
@@ -226,16 +212,8 @@ impl Run {
         !self.is_stored(name) && !self.backoffs.due.contains_key(name)
     }
 
-    pub fn has_step_outcomes(&self) -> bool {
-        self.settings.protocol == Protocol::StepOutcomes
-    }
-
-    pub fn protects_waits(&self) -> bool {
-        self.settings.replay.as_ref().is_some_and(|replay| replay.compensations)
-    }
-
     pub fn failures(&self) -> Option<u32> {
-        self.legacy_failures().or(self.settings.failures)
+        self.settings.failures
     }
 
     pub fn compensate_on_cancel(&mut self) {
@@ -244,17 +222,15 @@ impl Run {
 
     /// Lets the running steps commit, and suspends the job instead of starting another step.
     pub fn begin_stop(&mut self) {
-        self.is_stopping = self.has_step_outcomes();
+        self.is_stopping = true;
         self.wake_driver();
     }
 
     /// Like [`Run::begin_stop`], but the next run receives a cancellation in place of any new wait.
     pub fn recall(&mut self) {
-        if self.settings.replay.is_some() {
-            self.is_recalled = true;
-            self.outbox.discard_waits();
-            self.begin_stop();
-        }
+        self.is_recalled = true;
+        self.outbox.discard_waits();
+        self.begin_stop();
     }
 
     pub fn demand(&self) -> Demand {
@@ -280,9 +256,6 @@ impl Run {
     /// Checks a step that the handler has reached, and reserves its name.
     pub fn admit(&mut self, name: &Arc<str>, shape: StepShape) -> Result<(), String> {
         self.failed_steps.clear();
-        if self.settings.protocol == Protocol::NoSteps {
-            return Err("the cluster does not support workflows; upgrade it to feature level 12".to_owned());
-        }
         if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
             return Err(format!("expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters"));
         }
@@ -374,7 +347,7 @@ impl Run {
         };
 
         // A step that the end of the run has cut short must be able to run again.
-        if !has_outcome && self.has_step_outcomes() && self.ending.is_none() && interrupt.is_none() {
+        if !has_outcome && self.ending.is_none() && interrupt.is_none() {
             self.outbox.hold_abandonment(recording::abandonment(name, &step));
         }
         if self.ending.is_none() {
@@ -574,16 +547,5 @@ impl Run {
         if let Some(step) = self.open.get(name) {
             step.waker.wake_by_ref();
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn admit_without_capability_names_the_feature_level() {
-        let shape = StepShape { step_type: StepType::Run, children: 0 };
-        assert!(Run::default().admit(&"a".into(), shape).unwrap_err().contains("feature level 12"));
     }
 }

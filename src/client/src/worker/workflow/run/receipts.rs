@@ -1,4 +1,4 @@
-//! Tells the cluster what the handler has received, from feature level 14.
+//! Tells the cluster what the handler has received.
 //!
 //! A stored outcome does not prove that any code has seen it. From these receipts, the cluster decides which signals are
 //! consumed, where the next replay ends, and whether a canceled job was told.
@@ -52,9 +52,8 @@ impl Receipts {
 }
 
 impl Run {
-    /// Returns the receipt for a call with these steps, if the cluster takes one.
-    pub(super) fn receipt(&mut self, steps: &[StepSpec]) -> Option<Receipt> {
-        self.settings.replay.as_ref()?;
+    /// Returns the receipt for a call with these steps.
+    pub(super) fn receipt(&mut self, steps: &[StepSpec]) -> Receipt {
         self.receipts.read_in_flight = self.receipts.read.len();
 
         let mut receipt = Receipt::default();
@@ -66,7 +65,7 @@ impl Run {
 
         let new_waits = steps.iter().filter(|step| !is_outcome(step)).map(|step| &step.name);
         receipt.compensations = new_waits.filter(|name| self.compensations.contains(*name)).cloned().collect();
-        Some(receipt)
+        receipt
     }
 
     /// Returns the receipt for the attempt's last call.
@@ -79,7 +78,7 @@ impl Run {
             return None;
         }
 
-        let mut receipt = self.receipt(&[])?;
+        let mut receipt = self.receipt(&[]);
         if call.fail_reason.is_some() {
             self.backoffs.describe(&mut receipt);
             receipt.compensating = self.receipts.has_passed_on_failure;
@@ -92,7 +91,7 @@ impl Run {
     }
 
     pub(super) fn prepare_suspension_receipt(&mut self, new_waits: &[StepSpec]) {
-        let Some(mut receipt) = self.receipt(new_waits) else { return };
+        let mut receipt = self.receipt(new_waits);
         self.backoffs.describe(&mut receipt);
 
         // The handler has started these waits, but is not polling them at the moment.
@@ -103,7 +102,7 @@ impl Run {
     }
 
     pub(super) fn find_earlier_waits(&mut self) {
-        let Some(replay) = &self.settings.replay else { return };
+        let replay = &self.settings.replay;
         let receipts = &mut self.receipts;
         receipts.has_history = true;
         receipts.unread = replay.unread.iter().cloned().collect();
@@ -115,7 +114,7 @@ impl Run {
 
     /// Notes that a step is about to return this outcome.
     pub(super) fn note_delivery(&mut self, name: &Arc<str>, order: u64, outcome: &StepOutcome) {
-        let Some(replay) = &self.settings.replay else { return };
+        let replay = &self.settings.replay;
         let receipts = &mut self.receipts;
         receipts.delivered = receipts.delivered.max(order + 1);
         if replay.received.is_some_and(|received| order >= received) {

@@ -47,17 +47,16 @@ impl Run {
     }
 
     /// Returns the next `record` call. Its result must be passed to [`Run::commit`] or [`Run::fail_call`].
-    pub fn take_call(&mut self) -> (LeaseItem, Option<Receipt>) {
+    pub fn take_call(&mut self) -> (LeaseItem, Receipt) {
         let mut call = LeaseItem { steps: self.outbox.take_call(), ..lease::call("record") };
-        if self.has_step_outcomes() {
-            for step in call.steps.iter().filter(|step| is_outcome(step)) {
-                self.running.remove(&step.name);
-                self.reached.insert(Arc::clone(&step.name));
-            }
-            self.announce_at = None;
-            call.running = Some(self.running_steps());
-            self.describe_progress(&mut call);
+        for step in call.steps.iter().filter(|step| is_outcome(step)) {
+            self.running.remove(&step.name);
+            self.reached.insert(Arc::clone(&step.name));
         }
+        self.announce_at = None;
+        call.running = Some(self.running_steps());
+        self.describe_progress(&mut call);
+
         let receipt = self.receipt(&call.steps);
         (call, receipt)
     }
@@ -66,13 +65,9 @@ impl Run {
     pub fn commit(&mut self, steps: Vec<StepSpec>, mut changes: HistoryPage, failures: Option<u32>) {
         self.outbox.finish_call();
         self.receipts.confirm_call();
-        if self.has_step_outcomes() {
-            restore_results(&mut changes, steps);
-            self.settings.failures = failures.or(self.settings.failures);
-            self.apply_changes(changes);
-        } else {
-            self.commit_legacy(steps);
-        }
+        restore_results(&mut changes, steps);
+        self.settings.failures = failures.or(self.settings.failures);
+        self.apply_changes(changes);
         self.wake_driver();
     }
 
@@ -108,22 +103,18 @@ impl Run {
     }
 
     pub(super) fn list_as_running(&mut self, name: &Arc<str>, retries: Option<u32>) {
-        if self.has_step_outcomes() && self.running.insert(Arc::clone(name), retries).is_none() {
+        if self.running.insert(Arc::clone(name), retries).is_none() {
             self.announce_at.get_or_insert_with(|| Instant::now() + ANNOUNCEMENT_DELAY);
         }
     }
 
     /// Returns whether the cluster knows all that it must know before these steps start, and tells it otherwise.
     pub(super) fn is_cleared_to_start(&mut self, queued: &[Arc<str>]) -> bool {
-        if !self.has_step_outcomes() {
-            return true;
-        }
         // The cluster grants a final run only to a job that it knows to be a workflow.
         let is_unknown = self.history.is_empty() && (self.settings.is_last_attempt || self.compensates_on_cancel);
         for name in queued {
             let Some(step) = self.open.get(name).filter(|step| !step.is_final_failure) else { continue };
-            let needs_protection = self.settings.replay.is_some() && self.compensations.contains(name);
-            let needs_announcement = is_unknown || needs_protection || step.retries.is_some();
+            let needs_announcement = is_unknown || self.compensations.contains(name) || step.retries.is_some();
             if needs_announcement && self.running.insert(Arc::clone(name), step.retries).is_none() {
                 self.outbox.request_call_before_next_step();
             }

@@ -129,7 +129,7 @@ impl Run {
     }
 
     pub(super) fn follow(&self) -> Option<Follow> {
-        if !self.has_step_outcomes() || self.ending.is_some() || self.waiting.is_empty() || !self.outbox.is_empty() {
+        if self.ending.is_some() || self.waiting.is_empty() || !self.outbox.is_empty() {
             return None;
         }
         let is_lingering = self.idleness.is_lingering && !self.idleness.is_contended;
@@ -234,7 +234,7 @@ impl Run {
 
         let delay = if must_leave { Duration::ZERO } else { self.suspension_delay(other_work) };
         // The result of a `record` call can have the outcome of a wait, and the commit wakes the driver.
-        if self.has_step_outcomes() && !self.outbox.fits_in_suspension() {
+        if !self.outbox.fits_in_suspension() {
             self.outbox.release_abandonments();
             return;
         }
@@ -269,8 +269,7 @@ impl Run {
     }
 
     fn lend_slot_at(&mut self, due: Instant) {
-        // Without step outcomes, a run that gets no slot back could not requeue its job.
-        if self.slot != SlotState::Held || !self.has_step_outcomes() || !self.in_flight.is_empty() {
+        if self.slot != SlotState::Held || !self.in_flight.is_empty() {
             return;
         }
         if due <= Instant::now() {
@@ -283,7 +282,7 @@ impl Run {
     fn suspension_delay(&self, other_work: OtherWork) -> Duration {
         match other_work {
             OtherWork::Pending => self.settings.pending_work_timeout,
-            _ if !self.has_step_outcomes() || self.idleness.is_contended => Duration::ZERO,
+            _ if self.idleness.is_contended => Duration::ZERO,
             OtherWork::Absent if self.has_only_long_sleeps() => Duration::ZERO,
             OtherWork::Absent | OtherWork::Hidden => LINGER,
         }
@@ -305,13 +304,11 @@ impl Run {
         self.end(Failure::suspension(), interrupt);
         let Some(mut call) = self.ending.as_mut().and_then(|ending| ending.call.take()) else { return };
         call.steps = self.outbox.take_waits();
-        if self.has_step_outcomes() {
-            self.describe_progress(&mut call);
-            self.prepare_suspension_receipt(&call.steps);
-            // The next run repeats whatever this run had no time for.
-            let has_steps_left = !self.queued.is_empty() || self.catch_up.is_holding();
-            call.resume = must_leave && (self.is_recalled || has_steps_left || other_work != OtherWork::Absent);
-        }
+        self.describe_progress(&mut call);
+        self.prepare_suspension_receipt(&call.steps);
+        // The next run repeats whatever this run had no time for.
+        let has_steps_left = !self.queued.is_empty() || self.catch_up.is_holding();
+        call.resume = must_leave && (self.is_recalled || has_steps_left || other_work != OtherWork::Absent);
 
         self.idleness.warning = match other_work {
             OtherWork::Pending if !call.resume => Some(PENDING_WORK_WARNING),

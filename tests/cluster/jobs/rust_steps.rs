@@ -1,4 +1,4 @@
-//! Tests how steps interact with Rust's futures, and the failure rules. tests/cluster repeats the rules on a real node.
+//! How the Rust client's steps interact with futures, middleware and retries, on a `TestNode`.
 
 use std::{
     collections::HashMap,
@@ -10,15 +10,21 @@ use std::{
 };
 
 use futures::future::{self, Either, try_join_all};
+use raftq_client::{
+    Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, StepOptions, Task, Worker, testing::TestNode,
+};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::to_raw_value};
-use tokio::{sync::Notify, time::timeout};
+use tokio::sync::Notify;
 
-use super::{
-    TestCluster,
-    tests::{Double, HOUR, TIMEOUT, doubler, failure_of, statuses},
-};
-use crate::{Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, StepOptions, Task, Worker};
+use super::rust_fixture::{Double, HOUR, doubler, drain, failure_of, log_of, run_during, start_node, statuses};
+
+/// Its JSON lacks a required field.
+#[derive(Serialize, Deserialize)]
+struct Undecodable {
+    #[serde(skip_serializing)]
+    _secret: u8,
+}
 
 #[derive(Serialize, Deserialize)]
 struct Flow;
@@ -33,7 +39,7 @@ impl Kind for Flow {
 struct Effects(Arc<Mutex<Vec<String>>>);
 
 struct Fixture {
-    cluster: TestCluster,
+    node: TestNode,
     worker: Worker,
     job: JobHandle<Value>,
     effects: Effects,
@@ -57,39 +63,45 @@ impl Effects {
 }
 
 impl Fixture {
-    async fn start<F, R>(retries: u32, handler: F) -> Self
+    /// Submits a job whose retry would not be due before the test's deadline.
+    async fn start<F, R>(handler: F) -> Self
     where
         F: Fn(Task, Effects) -> R + Send + Sync + 'static,
         R: Future<Output = Result<Value, Failure>> + Send + 'static,
     {
-        let cluster = TestCluster::new();
+        Self::with_backoff(HOUR, handler).await
+    }
+
+    async fn with_backoff<F, R>(backoff: Duration, handler: F) -> Self
+    where
+        F: Fn(Task, Effects) -> R + Send + Sync + 'static,
+        R: Future<Output = Result<Value, Failure>> + Send + 'static,
+    {
+        let node = start_node().await;
         let effects = Effects::default();
         let shared = effects.clone();
-        let worker = doubler(&cluster).slots(1).handle(move |Flow, task| handler(task, shared.clone()));
-        let job = cluster.client().submit(Flow).retries(retries).backoff(Duration::ZERO, Duration::ZERO).await.unwrap();
-        let fixture = Self { cluster, worker, job, effects };
-        fixture.drain().await;
-        fixture
+        let worker = doubler(node.client()).slots(1).handle(move |Flow, task| handler(task, shared.clone()));
+        let job = node.client().submit(Flow).retries(1).backoff(backoff, backoff).await.unwrap();
+        Self { node, worker, job, effects }
     }
 
-    async fn drain(&self) -> JobStatus {
-        timeout(TIMEOUT, self.cluster.drain(&self.worker)).await.expect("the runs end").unwrap();
-        self.job.info().await.unwrap().status
+    async fn run_until_suspended(&self) {
+        drain(&self.node, &self.worker).await;
+        assert_eq!(self.job.info().await.unwrap().status, JobStatus::Blocked);
     }
 
-    async fn advance(&self) -> JobStatus {
-        self.cluster.advance(HOUR);
-        self.drain().await
+    async fn skip_wait(&self) {
+        self.run_until_suspended().await;
+        self.node.advance(HOUR).await.unwrap();
     }
 
     async fn result(&self) -> Value {
-        self.job.wait_timeout(TIMEOUT).await.unwrap()
+        run_during(&self.worker, self.job.wait()).await.unwrap()
     }
 
-    async fn assert_fails_once_with(&self, hint: &str) {
-        let error = failure_of(&self.job).await.error.unwrap();
+    async fn assert_fails_with(&self, hint: &str) {
+        let error = run_during(&self.worker, failure_of(&self.job)).await.error.unwrap();
         assert!(error.contains(hint), "{error}");
-        assert_eq!(self.job.info().await.unwrap().attempts, 1, "{hint}");
     }
 }
 
@@ -99,7 +111,7 @@ async fn failing_step(task: &Task, name: &str, failure: impl FnOnce() -> Failure
 
 #[tokio::test]
 async fn workflow_with_every_step_type_runs_code_once_on_one_slot() {
-    let fixture = Fixture::start(0, async |task, effects| {
+    let fixture = Fixture::start(async |task, effects| {
         effects.step(&task, "list").await?;
         let doubled = task.all("double", [3, 1, 2].map(Double)).await?;
         let none = task.all("none", Vec::<Double>::new()).await?;
@@ -115,18 +127,18 @@ async fn workflow_with_every_step_type_runs_code_once_on_one_slot() {
     for value in ["yes", "repeated"] {
         fixture.job.send_signal_with_key("vote", value, "key").await.unwrap();
     }
-    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked; 2]);
-    assert_eq!(fixture.advance().await, JobStatus::Success);
+    fixture.skip_wait().await;
+    fixture.skip_wait().await;
 
     assert_eq!(fixture.result().await, json!([[6, 2, 4], [], 8, 10, "yes", true]));
     assert_eq!(fixture.effects.list().len(), 1);
-    assert_eq!(statuses(&fixture.cluster).len(), 5);
+    assert_eq!(statuses(&fixture.node).await.len(), 5);
     assert_eq!(fixture.job.send_signal("vote", ()).await.unwrap_err().code(), Some("finished"));
 }
 
 #[tokio::test]
 async fn select_over_waits_that_have_all_ended_keeps_first_winner() {
-    let fixture = Fixture::start(0, async |task, effects| {
+    let fixture = Fixture::start(async |task, effects| {
         let winner = tokio::select! {
             biased;
             _ = task.wait_for::<()>("late") => "late",
@@ -138,24 +150,26 @@ async fn select_over_waits_that_have_all_ended_keeps_first_winner() {
     })
     .await;
 
+    fixture.run_until_suspended().await;
     for name in ["early", "late"] {
         fixture.job.send_signal(name, ()).await.unwrap();
     }
 
-    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked, JobStatus::Success]);
+    fixture.skip_wait().await;
+    assert_eq!(fixture.result().await, "early");
     assert_eq!(fixture.effects.list(), ["early", "early"]);
 }
 
 #[tokio::test]
 async fn select_with_dropped_losers_suspends_and_does_not_restart_them() {
-    let fixture = Fixture::start(0, async |task, effects| {
+    let fixture = Fixture::start(async |task, effects| {
         let hang = async || {
             effects.add("hang");
             pending::<Result<(), _>>().await
         };
         let winner = tokio::select! {
             biased;
-            _ = task.sleep("nap", Duration::ZERO) => "nap",
+            _ = task.sleep("nap", HOUR) => "nap",
             _ = task.step("hang", hang) => "hang",
             _ = effects.step(&task, "first") => "first",
             _ = effects.step(&task, "second") => "second",
@@ -165,14 +179,14 @@ async fn select_with_dropped_losers_suspends_and_does_not_restart_them() {
     })
     .await;
 
-    assert_eq!(fixture.advance().await, JobStatus::Success);
+    fixture.skip_wait().await;
     assert_eq!(fixture.result().await, "first");
     assert_eq!(fixture.effects.list(), ["hang", "first", "second"]);
 }
 
 #[tokio::test]
 async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension() {
-    let fixture = Fixture::start(0, async |task, effects| {
+    let fixture = Fixture::start(async |task, effects| {
         let mut signal = task.wait_for::<u8>("go");
         let hang = pin!(task.step("hang", pending::<Result<(), _>>));
         let quick = pin!(effects.step(&task, "quick"));
@@ -186,15 +200,15 @@ async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension(
     })
     .await;
 
+    fixture.run_until_suspended().await;
     assert_eq!(fixture.effects.list(), ["quick", "next"]);
     fixture.job.send_signal("go", 7).await.unwrap();
-    fixture.drain().await;
     assert_eq!(fixture.result().await, json!([true, 7]));
 }
 
 #[tokio::test]
 async fn join_of_many_branches_records_all_code_before_suspending() {
-    let fixture = Fixture::start(0, async |task, effects| {
+    let fixture = Fixture::start(async |task, effects| {
         let task = &task;
         let effects = &effects;
         let branches = (0..200).map(|index| async move {
@@ -206,17 +220,17 @@ async fn join_of_many_branches_records_all_code_before_suspending() {
         Ok(json!(try_join_all(branches).await?.iter().sum::<usize>()))
     })
     .await;
+
+    fixture.skip_wait().await;
     assert_eq!(fixture.effects.list().len(), 200);
 
-    fixture.advance().await;
-
     assert_eq!(fixture.result().await, json!(200));
-    assert_eq!(fixture.job.info().await.unwrap().attempts, 2);
+    assert_eq!(fixture.effects.list().len(), 400);
 }
 
 #[tokio::test]
 async fn step_errors_use_retries_that_each_recorded_step_resets() {
-    let fixture = Fixture::start(1, async |task, effects| {
+    let fixture = Fixture::with_backoff(Duration::ZERO, async |task, effects| {
         for name in ["a", "b"] {
             task.step(name, async || if effects.add(name) == 1 { Err("flaky".into()) } else { Ok(()) }).await?;
         }
@@ -232,7 +246,7 @@ async fn step_errors_use_retries_that_each_recorded_step_resets() {
 
 #[tokio::test]
 async fn step_error_with_retries_left_lets_concurrent_code_finish_but_starts_nothing() {
-    let fixture = Fixture::start(1, async |task, effects| {
+    let fixture = Fixture::with_backoff(Duration::ZERO, async |task, effects| {
         let failed = Notify::new();
         let flaky = task.step("flaky", async || {
             failed.notify_one();
@@ -257,19 +271,19 @@ async fn step_error_with_retries_left_lets_concurrent_code_finish_but_starts_not
 
 #[tokio::test]
 async fn snooze_in_step_is_not_recorded() {
-    let fixture = Fixture::start(0, async |task, effects| {
-        let code = async || if effects.add("poll") == 1 { Err(Failure::snooze(HOUR)) } else { Ok(json!("ready")) };
+    let fixture = Fixture::start(async |task, effects| {
+        let code =
+            async || if effects.add("poll") == 1 { Err(Failure::snooze(Duration::ZERO)) } else { Ok(json!("ready")) };
         Ok(task.step("poll", code).await.unwrap_or_default())
     })
     .await;
-    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Delayed, JobStatus::Success]);
     assert_eq!(fixture.result().await, "ready");
 }
 
 #[tokio::test]
-async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
+async fn cancel_in_step_starts_no_further_step() {
     for swallows_interrupt in [false, true] {
-        let fixture = Fixture::start(0, move |task, effects| async move {
+        let fixture = Fixture::start(move |task, effects| async move {
             let code = async || {
                 task.client().job::<()>(task.id()).cancel().await?;
                 let reason = task.interrupted().await;
@@ -280,10 +294,8 @@ async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
         })
         .await;
 
-        assert_eq!(fixture.drain().await, JobStatus::Canceled);
+        assert_eq!(run_during(&fixture.worker, failure_of(&fixture.job)).await.status, JobStatus::Canceled);
         assert_eq!(fixture.effects.list().len(), 0);
-        let has_steps = fixture.cluster.node.inspect(|queue| queue.jobs[0].workflow.has_steps());
-        assert_eq!(has_steps, swallows_interrupt);
     }
 }
 
@@ -291,20 +303,20 @@ async fn interrupt_in_step_is_not_recorded_and_starts_no_further_step() {
 async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
     let hints = ["used twice", "inside another", "outside the handler", "cannot decode", "1 to 200"];
     for (case, hint) in hints.into_iter().enumerate() {
-        let fixture = Fixture::start(3, move |task, effects| async move {
+        let fixture = Fixture::start(move |task, effects| async move {
             let spawned = task.clone();
             let shared = effects.clone();
             match case {
                 0 => drop(tokio::join!(effects.step(&task, "a"), task.sleep("a", HOUR))),
                 1 => drop(task.step("a", async || Ok(effects.step(&task, "b").await.is_ok())).await),
                 2 => drop(tokio::spawn(async move { shared.step(&spawned, "a").await }).await),
-                3 => drop(task.step("a", async || Ok(f64::NAN)).await),
+                3 => drop(task.step("a", async || Ok(Undecodable { _secret: 1 })).await),
                 _ => drop(effects.step(&task, "").await),
             }
             Ok(json!(effects.step(&task, "after").await.is_ok()))
         })
         .await;
-        fixture.assert_fails_once_with(hint).await;
+        fixture.assert_fails_with(hint).await;
         assert!(fixture.effects.list().is_empty(), "{hint}");
     }
 }
@@ -312,7 +324,7 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
 #[tokio::test]
 async fn step_with_unstorable_result_fails_without_retry_and_can_be_compensated() {
     for hint in ["cannot encode", "exceed"] {
-        let fixture = Fixture::start(3, move |task, effects| async move {
+        let fixture = Fixture::start(move |task, effects| async move {
             let booking = match hint {
                 "exceed" => task.step("book", async || Ok("x".repeat(2 << 20))).await.map(drop),
                 _ => task.step("book", async || Ok(HashMap::from([((1, 2), 3)]))).await.map(drop),
@@ -321,15 +333,15 @@ async fn step_with_unstorable_result_fails_without_retry_and_can_be_compensated(
             Ok(booking.map(Value::from)?)
         })
         .await;
-        fixture.assert_fails_once_with(hint).await;
+        fixture.assert_fails_with(hint).await;
         assert_eq!(fixture.effects.list(), ["undo"]);
     }
 }
 
 #[tokio::test]
 async fn middleware_after_failed_step_finds_original_error() {
-    let cluster = TestCluster::new();
-    let worker = Worker::new(cluster.client())
+    let node = start_node().await;
+    let worker = Worker::new(node.client())
         .handle(async |Flow, task: Task| Ok(json!(task.step("parse", async || Ok("x".parse::<u8>()?)).await?)))
         .middleware(async |task: Task, next: Next| {
             let failure = next.run(task).await.unwrap_err();
@@ -337,30 +349,14 @@ async fn middleware_after_failed_step_finds_original_error() {
                 [failure.downcast_ref::<StepError>().is_some(), failure.downcast_ref::<ParseIntError>().is_some()];
             Ok(to_raw_value(&found)?)
         });
-    let job = cluster.client().submit(Flow).await.unwrap();
+    let job = node.client().submit(Flow).await.unwrap();
 
-    cluster.drain(&worker).await.unwrap();
-    assert_eq!(job.wait_timeout(TIMEOUT).await.unwrap(), json!([true, true]));
-}
-
-#[tokio::test]
-async fn options_of_level_13_fail_job_once_and_name_the_level() {
-    for has_step_options in [false, true] {
-        let fixture = Fixture::start(3, move |task, effects| async move {
-            if !has_step_options {
-                task.compensate_on_cancel()?;
-            }
-            Ok(json!(task.step_with("a", StepOptions::new().retries(0), async || Ok(effects.add("a"))).await?))
-        })
-        .await;
-        fixture.assert_fails_once_with("feature level 13").await;
-        assert!(fixture.effects.list().is_empty());
-    }
+    assert_eq!(run_during(&worker, job.wait()).await.unwrap(), json!([true, true]));
 }
 
 #[tokio::test]
 async fn suspension_waits_for_timer_but_not_for_interrupt_and_replay_repeats_no_log_line() {
-    let fixture = Fixture::start(0, async |task, effects| {
+    let fixture = Fixture::start(async |task, effects| {
         task.log("begin");
         let ask = async {
             tokio::time::sleep(Duration::from_millis(20)).await;
@@ -375,26 +371,27 @@ async fn suspension_waits_for_timer_but_not_for_interrupt_and_replay_repeats_no_
     })
     .await;
 
+    fixture.run_until_suspended().await;
     assert_eq!(fixture.effects.list(), ["ask"]);
     fixture.job.send_signal("answer", ()).await.unwrap();
-    assert_eq!(fixture.drain().await, JobStatus::Success);
-    let log = fixture.job.log().await.unwrap();
-    assert_eq!(log.iter().map(|line| &*line.text).collect::<Vec<_>>(), ["begin", "end"]);
+    assert_eq!(fixture.result().await, Value::Null);
+    assert_eq!(log_of(&fixture.job).await, ["begin", "end"]);
 }
 
 #[tokio::test]
 async fn replay_with_changed_number_of_children_fails_job() {
-    let fixture =
-        Fixture::start(3, async |task, _| Ok(json!(task.all("a", (task.attempt()..2).map(|_| Double(1))).await?)))
-            .await;
-    let error = failure_of(&fixture.job).await.error.unwrap();
-    assert!(error.contains("recorded as a wait for 1 children, but is now a wait for 0"), "{error}");
+    let fixture = Fixture::start(async |task, effects| {
+        task.all("a", (effects.add("run")..2).map(|_| Double(1))).await?;
+        Err(Failure::snooze(Duration::ZERO))
+    })
+    .await;
+    fixture.assert_fails_with("recorded as a wait for 1 children, but is now a wait for 0").await;
 }
 
 #[tokio::test]
 async fn uncaught_step_error_fails_job_and_retry_reopens_it_unless_another_step_followed() {
     for (compensates, expected) in [(false, JobStatus::Success), (true, JobStatus::Buried)] {
-        let fixture = Fixture::start(3, move |task, effects| async move {
+        let fixture = Fixture::start(move |task, effects| async move {
             effects.step(&task, "reserve").await?;
             let code = async || if effects.add("pay") == 1 { Err(Failure::permanent("declined")) } else { Ok(()) };
             let paid = task.step("pay", code).await;
@@ -404,29 +401,30 @@ async fn uncaught_step_error_fails_job_and_retry_reopens_it_unless_another_step_
             Ok(json!(paid?))
         })
         .await;
-        fixture.assert_fails_once_with("step 'pay' failed: declined").await;
+        fixture.assert_fails_with("step 'pay' failed: declined").await;
 
         fixture.job.retry().await.unwrap();
-        assert_eq!(fixture.drain().await, expected);
+        drain(&fixture.node, &fixture.worker).await;
+        assert_eq!(fixture.job.info().await.unwrap().status, expected);
         assert_eq!(fixture.effects.list(), ["reserve", "pay", if compensates { "release" } else { "pay" }]);
     }
 }
 
 #[tokio::test]
 async fn cancel_of_suspended_parent_cancels_its_children() {
-    let fixture =
-        Fixture::start(0, async |task, _| Ok(task.child("a", NewJob::new(&Double(1)).delay(HOUR)).await?)).await;
+    let fixture = Fixture::start(async |task, _| Ok(task.child("a", NewJob::new(&Double(1)).delay(HOUR)).await?)).await;
+    fixture.run_until_suspended().await;
     fixture.job.cancel().await.unwrap();
-    assert_eq!(statuses(&fixture.cluster), [JobStatus::Canceled]);
+    assert_eq!(statuses(&fixture.node).await, [JobStatus::Canceled]);
 }
 
 #[tokio::test]
 async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it() {
-    let cluster = TestCluster::new();
+    let node = start_node().await;
     let effects = Effects::default();
     let in_handler = effects.clone();
     let in_middleware = effects.clone();
-    let worker = Worker::new(cluster.client()).handle_blocking(move |Flow, task| {
+    let worker = Worker::new(node.client()).handle_blocking(move |Flow, task| {
         task.block_on(in_handler.step(&task, "before"))??;
         let _ignored = task.block_on(task.sleep("pause", HOUR));
         Ok(json!(task.block_on(in_handler.step(&task, "after"))??))
@@ -441,8 +439,9 @@ async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it(
         }
     });
 
-    let job = cluster.client().submit(Flow).await.unwrap();
-    let fixture = Fixture { cluster, worker, job, effects };
-    assert_eq!([fixture.drain().await, fixture.advance().await], [JobStatus::Blocked, JobStatus::Success]);
+    let job = node.client().submit(Flow).await.unwrap();
+    let fixture = Fixture { node, worker, job, effects };
+    fixture.skip_wait().await;
+    assert_eq!(fixture.result().await, 1);
     assert_eq!(fixture.effects.list(), ["before", "suspended", "after", "ended"]);
 }
