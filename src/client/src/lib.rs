@@ -42,6 +42,7 @@ mod call;
 mod cluster_guard;
 mod cluster_id_check;
 mod credential_reload;
+mod encoding;
 mod endpoint_call;
 mod error;
 mod events;

@@ -7,7 +7,7 @@ use raftq_api::{
     endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, RetryJob, SendSignal, ShowJob, ShowLog},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, value::to_raw_value};
+use serde_json::Value;
 
 use super::{
     JobInfo, JobStatus,
@@ -15,7 +15,7 @@ use super::{
     signal::{SignalRecipient, note_recipient},
     waiter,
 };
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, encoding::encode_exact};
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
 pub struct JobHandle<T = Value> {
@@ -141,7 +141,7 @@ impl<T> JobHandle<T> {
 
     /// Like [`JobHandle::send_signal`], but safe to repeat: the job accepts only the first signal with this key.
     pub async fn send_signal_with_key(&self, name: &str, value: impl Serialize, key: &str) -> Result<(), ClientError> {
-        let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error))?;
+        let value = encode_exact(&value).map_err(|error| encoding_error("the signal's value", &error))?;
         let signal = SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()) };
         let response: SignalRecipient = self.client.endpoint(SendSignal(self.id)).body(&signal).fetch().await?;
         note_recipient(self.id, response.state);

@@ -9,10 +9,17 @@ use raftq_api::{
     Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, JobSpec, OnConflict, OnFailure, Priority, Rate, Spec,
 };
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Map, Number, Value, value::to_raw_value};
+use serde_json::{
+    Map, Number, Value,
+    value::{RawValue, to_raw_value},
+};
 
 use super::GroupOutcome;
-use crate::{ClientError, TraceContext, request::millis};
+use crate::{
+    ClientError, TraceContext,
+    encoding::{self, encode_plain, encode_typed},
+    request::millis,
+};
 
 /// The payload of one kind of job. Payloads and results are plain JSON, so other languages can share the kind.
 pub trait Kind: Serialize + DeserializeOwned + Send + 'static {
@@ -53,14 +60,18 @@ struct Draft {
 impl NewJob {
     /// Creates a job with the kind's default options.
     pub fn new<K: Kind>(args: &K) -> Self {
-        args.defaults(Self::of_kind(K::NAME, args).queue(K::QUEUE))
+        args.defaults(Self::with_payload(K::NAME, encode_typed(args)).queue(K::QUEUE))
     }
 
     /// Creates a job of a kind that has no Rust type.
     pub fn of_kind(kind: &str, args: &impl Serialize) -> Self {
+        Self::with_payload(kind, encode_plain(args))
+    }
+
+    fn with_payload(kind: &str, payload: serde_json::Result<Box<RawValue>>) -> Self {
         let mut draft = Box::<Draft>::default();
         draft.spec.kind = Some(kind.into());
-        match to_raw_value(args) {
+        match payload {
             Ok(args) => draft.spec.args = Some(args),
             Err(error) => draft.error = Some(encoding_error("the job's payload", &error)),
         }
@@ -230,7 +241,7 @@ impl<Target> NewJob<Target> {
 
     /// Attaches application data, which the handler reads with [`Task::meta`](crate::Task::meta).
     pub fn meta(mut self, name: &str, value: impl Serialize) -> Self {
-        match serde_json::to_value(value) {
+        match encoding::to_value(&value) {
             Ok(value) => drop(self.draft.meta.insert(name.to_owned(), value)),
             Err(error) => self.draft.error = Some(encoding_error("the job's meta", &error)),
         }

@@ -7,10 +7,9 @@ use raftq_api::{
     JobId, JobState, MaybeKnown, SubmitOutcome, UniqueSignalRequest, endpoints::SignalByKey, full::UniqueSignalResponse,
 };
 use serde::Serialize;
-use serde_json::value::to_raw_value;
 
 use super::{JobHandle, NewJob, handle::random_signal_key, new_job::encoding_error};
-use crate::{Client, ClientError};
+use crate::{Client, ClientError, encoding::encode_exact};
 
 /// A signal from [`Client::signal`]. Awaiting it returns the job that has received it.
 #[must_use = "a signal is not sent until you await it"]
@@ -23,7 +22,7 @@ impl Client {
     /// Prepares a signal for the unfinished job with this [unique key](NewJob::unique). Without such a job, the call
     /// fails with the code `not_found`, unless you use [`UniqueSignal::or_submit`].
     pub fn signal(&self, unique: &str, name: &str, value: impl Serialize) -> UniqueSignal {
-        let value = to_raw_value(&value).map_err(|error| encoding_error("the signal's value", &error));
+        let value = encode_exact(&value).map_err(|error| encoding_error("the signal's value", &error));
         let request = value.map(|value| UniqueSignalRequest {
             unique: unique.into(),
             name: name.into(),

@@ -22,8 +22,6 @@ use crate::error::unexpected_response;
 const UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The cluster might reject a larger result, and a replacement job would then exceed the worker's slots.
 const RESULT_BYTES_WITH_CLAIM_MAX: usize = 64 << 10;
-const LATE_SUCCESS_WARNING: &str =
-    "raftq: the handler returned after a shutdown had interrupted it, so its work might be incomplete";
 
 struct Attempt {
     session: Arc<Session>,
@@ -136,10 +134,6 @@ impl Attempt {
         }
         let call = workflow.change(|run| run.conclude(outcome));
         let has_succeeded = call.outcome.as_deref() == Some(LeaseItem::SUCCESS);
-        if has_succeeded && self.task.interrupt() == Some(Interrupt::Shutdown) {
-            self.task.updates().push_log(LATE_SUCCESS_WARNING);
-        }
-
         let has_job_ended = has_succeeded || call.retryable == Some(false);
         if !has_job_ended && let Some(history) = workflow.change(|run| run.take_history()) {
             self.session.histories().insert(self.task.id(), history);

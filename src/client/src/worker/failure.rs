@@ -6,8 +6,8 @@ use raftq_api::{DelayLimit, LeaseItem, ReleaseCause, StepSpec};
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-use super::{Task, lease, summary, task::encode, updates::truncate, workflow::StepCause};
-use crate::request::millis;
+use super::{Task, lease, summary, task::check_encoded, updates::truncate, workflow::StepCause};
+use crate::{encoding::encode_exact, request::millis};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -63,14 +63,14 @@ pub enum Interrupt {
     /// during an outage.
     #[error("the job's lease was lost")]
     LeaseLost,
-    /// The grace period of a shutdown has expired. An error requeues the job without using a retry.
+    /// The grace period of a shutdown has expired. A result or an error requeues the job without using a retry.
     #[error("the worker is shutting down")]
     Shutdown,
     /// The attempt has an outcome, for example because middleware stopped waiting for a blocking handler.
     #[error("the attempt has ended")]
     Ended,
-    /// The attempt has exceeded the job's [time limit](crate::NewJob::timeout). An error fails the attempt with the
-    /// reason `time`, but a result still counts.
+    /// The attempt has exceeded the job's [time limit](crate::NewJob::timeout). A result or an error fails the attempt
+    /// with the reason `time`.
     #[error("the job exceeded its time limit")]
     TimedOut,
 }
@@ -115,7 +115,7 @@ impl Failure {
     /// A value that is not JSON of at most 64 KiB is omitted, and the failure's message says so.
     #[must_use]
     pub fn with_data(mut self, data: impl Serialize) -> Self {
-        match encode("failure's data", &data, DATA_BYTES_MAX) {
+        match check_encoded("failure's data", encode_exact(&data), DATA_BYTES_MAX) {
             Ok(data) => self.details.data = Some(data),
             Err(error) => {
                 self.message = format!("{} ({error})", self.message);

@@ -7,11 +7,16 @@ use std::{
 
 use futures::{FutureExt, future::BoxFuture};
 use raftq_api::LeaseItem;
-use serde_json::value::{RawValue, to_raw_value};
+use raftq_types::limits::JOB_TOTAL_BYTES_MAX;
+use serde_json::value::RawValue;
 use tracing::{Instrument, Span};
 
-use super::{Failure, Task, lease, workflow};
-use crate::{Kind, TraceContext, running_job::RUNNING_JOB};
+use super::{Failure, Task, lease, task::check_encoded, workflow};
+use crate::{
+    Kind, TraceContext,
+    encoding::{catch_panic, encode_typed},
+    running_job::RUNNING_JOB,
+};
 
 pub(super) type HandlerResult = Result<Box<RawValue>, Failure>;
 pub(super) type Handler = Arc<dyn Fn(Task) -> BoxFuture<'static, HandlerResult> + Send + Sync>;
@@ -41,7 +46,8 @@ impl Next {
         let span = tracing::info_span!("job", id = task.id().0, kind = task.kind(), attempt = task.attempt());
         let run = RUNNING_JOB.scope(task.id().0, self.run(task.clone()));
 
-        match task.trace_context().scope(run).instrument(span.clone()).await {
+        let result = task.trace_context().scope(run).instrument(span.clone()).await;
+        match result.and_then(|result| accept_result(&task, result)) {
             Ok(result) => {
                 LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), result: Some(result), ..lease::call("finish") }
             }
@@ -86,7 +92,8 @@ where
         let call = decode_args(&task).map(|args| function(args, task.clone()));
         Box::pin(async move {
             let output = call?.await.map_err(|failure| failure.with_step_source(&task))?;
-            to_raw_value(&output).map_err(|error| Failure::permanent(format!("cannot encode the result: {error}")))
+            catch_panic(|| encode_typed(&output))
+                .map_err(|error| Failure::permanent(format!("cannot encode the result: {error}")))
         })
     })
 }
@@ -113,6 +120,13 @@ where
             }
         }
     })
+}
+
+/// Checks the result of the whole chain, because middleware can replace the handler's outcome.
+fn accept_result(task: &Task, result: Box<RawValue>) -> HandlerResult {
+    let result = task.unless_interrupted(result)?;
+    // A node can close the connection on a huge request, which would look like an outage until the lease expires.
+    check_encoded("result", Ok(result), JOB_TOTAL_BYTES_MAX as usize).map_err(Failure::permanent)
 }
 
 fn decode_args<K: Kind>(task: &Task) -> Result<K, Failure> {

@@ -8,10 +8,7 @@ use std::{
 
 use raftq_api::{JobId, LeaseId};
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{
-    Map, Value,
-    value::{RawValue, to_raw_value},
-};
+use serde_json::{Map, Value, value::RawValue};
 use tokio::sync::Notify;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -21,7 +18,10 @@ use super::{
     updates::Updates,
     workflow::{self, Workflow},
 };
-use crate::{Client, ClientError, Results, TraceContext};
+use crate::{
+    Client, ClientError, Results, TraceContext,
+    encoding::{encode_exact, encode_plain},
+};
 
 const PROGRESS_BYTES_MAX: usize = 4 << 10;
 const CHECKPOINT_BYTES_MAX: usize = 256 << 10;
@@ -142,7 +142,7 @@ impl Task {
 
     /// Shows a value while the job runs. Fails if the value is not JSON of at most 4 KiB.
     pub fn set_progress(&self, progress: impl Serialize) -> Result<(), ClientError> {
-        let progress = encode("progress", &progress, PROGRESS_BYTES_MAX)?;
+        let progress = check_encoded("progress", encode_plain(&progress), PROGRESS_BYTES_MAX)?;
 
         // A handler that is being dropped for a suspension has not come as far as its cleanup code assumes.
         if !self.workflow().inspect(|run| run.is_suspending()) {
@@ -153,7 +153,7 @@ impl Task {
 
     /// Saves a value for the next attempt. Fails if the value is not JSON of at most 256 KiB.
     pub fn save_checkpoint(&self, checkpoint: impl Serialize) -> Result<(), ClientError> {
-        let checkpoint = encode("checkpoint", &checkpoint, CHECKPOINT_BYTES_MAX)?;
+        let checkpoint = check_encoded("checkpoint", encode_exact(&checkpoint), CHECKPOINT_BYTES_MAX)?;
         self.update(|updates| updates.checkpoint = Some(checkpoint));
         Ok(())
     }
@@ -191,6 +191,15 @@ impl Task {
 
     pub(super) fn interrupt(&self) -> Option<Interrupt> {
         self.state.interrupt.get().copied()
+    }
+
+    /// Returns `result`, unless the code that produced it may have skipped work because of a shutdown or a time limit. After a
+    /// cancellation or a lost lease, the cluster decides whether a result counts.
+    pub(super) fn unless_interrupted<T>(&self, result: T) -> Result<T, Interrupt> {
+        match self.interrupt() {
+            Some(reason @ (Interrupt::Shutdown | Interrupt::TimedOut)) => Err(reason),
+            _ => Ok(result),
+        }
     }
 
     /// Asks the handler to stop. The first reason takes precedence.
@@ -258,8 +267,13 @@ impl fmt::Debug for Task {
     }
 }
 
-pub(super) fn encode(name: &str, value: &impl Serialize, limit: usize) -> Result<Box<RawValue>, ClientError> {
-    let json = to_raw_value(value).map_err(|error| ClientError::Usage(format!("cannot encode the {name}: {error}")))?;
+/// Returns the JSON of a value that the cluster can store, or else an error that names the value.
+pub(super) fn check_encoded(
+    name: &str,
+    encoded: serde_json::Result<Box<RawValue>>,
+    limit: usize,
+) -> Result<Box<RawValue>, ClientError> {
+    let json = encoded.map_err(|error| ClientError::Usage(format!("cannot encode the {name}: {error}")))?;
     match json.get().len() {
         bytes if bytes > limit => {
             Err(ClientError::Usage(format!("cannot store the {name}: {bytes} bytes exceed the limit of {limit} bytes")))

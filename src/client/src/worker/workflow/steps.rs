@@ -20,7 +20,12 @@ use super::{
     history::{StepOutcome, StepOutput, StepShape},
     run::{Run, StepCall, Turn},
 };
-use crate::{ClientError, Failure, Kind, NewJob, Submit, Task, request::millis, worker::task::encode};
+use crate::{
+    ClientError, Failure, Kind, NewJob, Submit, Task,
+    encoding::{catch_panic, encode_typed},
+    request::millis,
+    worker::task::check_encoded,
+};
 
 const RESULT_BYTES_MAX: usize = 2 << 20;
 
@@ -248,7 +253,7 @@ impl<'a> Step<'a> {
     }
 
     fn finish_code(&self, CodeOutcome { result, elapsed }: CodeOutcome) {
-        let spec = match result {
+        let spec = match result.and_then(|result| Ok(self.task.unless_interrupted(result)?)) {
             Ok(result) => StepSpec { result: Some(result), ..StepSpec::default() },
             Err(failure) if self.is_final(&failure) => {
                 // The handler sees only what is recorded.
@@ -321,7 +326,7 @@ impl Drop for Step<'_> {
     }
 }
 
-async fn run_code<T: Serialize, R: Future<Output = Result<T, Failure>>>(
+async fn run_code<T: Serialize + DeserializeOwned, R: Future<Output = Result<T, Failure>>>(
     code: impl FnOnce() -> R,
     limit: Option<Duration>,
 ) -> CodeOutcome {
@@ -336,8 +341,10 @@ async fn run_code<T: Serialize, R: Future<Output = Result<T, Failure>>>(
                 _ => Err(Failure::from(format!("the step exceeded its time limit of {limit:?}")).with_reason("time")),
             },
         };
+        let output = result?;
+
         // A retry would repeat the step's effect, and failing the job would skip the compensation.
-        encode("result", &result?, RESULT_BYTES_MAX)
+        check_encoded("result", catch_panic(|| encode_typed(&output)), RESULT_BYTES_MAX)
             .map_err(|error| Failure::permanent(error).with_reason("invalid_result"))
     };
     let result =
