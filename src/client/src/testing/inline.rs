@@ -8,7 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use raftq_api::{ErrorBody, JobBatch, JobId, JobSpec, LeaseItem, Spec, WallMs, json};
+use raftq_api::{ErrorBody, JobId, LeaseItem, Spec, SubmitRequest, WallMs, json};
 use raftq_types::{fail_reason, limits::JOB_BYTES_MAX};
 use serde_json::value::RawValue;
 
@@ -69,7 +69,11 @@ impl InlineQueue {
     }
 
     /// Records the valid jobs, and returns one result for each job.
-    pub fn submit(&self, batch: &JobBatch, key: Option<&str>) -> Result<Vec<Result<JobId, ClientError>>, ClientError> {
+    pub fn submit(
+        &self,
+        batch: &SubmitRequest,
+        key: Option<&str>,
+    ) -> Result<Vec<Result<JobId, ClientError>>, ClientError> {
         if key.is_some() || batch.once {
             return Err(self.reject(if batch.once { "`once`" } else { "idempotency keys" }));
         }
@@ -177,16 +181,16 @@ fn unsupported(feature: impl Display) -> ClientError {
     ClientError::Usage(format!("a TestCluster does not support {feature}; use raftq_client::testing::TestNode"))
 }
 
-fn unsupported_field(job: &JobSpec) -> Option<String> {
+fn unsupported_field(job: &Spec) -> Option<String> {
     let json = serde_json::to_string(job).expect("the application's values are already JSON");
     let fields: BTreeMap<String, &RawValue> = serde_json::from_str(&json).expect("a job is an object");
     fields.into_keys().find(|name| !ACCEPTED_FIELDS.contains(&name.as_str()))
 }
 
 /// Applies the node's own checks.
-fn validate(job: &JobSpec) -> Result<Spec, ClientError> {
+fn validate(job: &Spec) -> Result<Spec, ClientError> {
     let checked = job.clone().into_queue().and_then(|spec| spec.check());
-    checked.map(|()| job.base.clone()).map_err(|refusal| ClientError::Refused(ErrorBody::from(refusal)))
+    checked.map(|()| job.clone()).map_err(|refusal| ClientError::Refused(ErrorBody::from(refusal)))
 }
 
 /// Returns whether the cluster treats this reason differently from an application's own.
