@@ -11,12 +11,12 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     leadership::read_index::ReadError, membership::joint_config::NodeList, node_core::NodeCore,
-    state::replica::StateSummary,
+    state::replica::StateSummary, status::RaftRole,
 };
 
 /// How long a request waits for the level. The leader needs one round of status requests and one entry.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_DELAY: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 impl StateSummary {
     /// Whether no request has ever been applied. A restored cluster inherits the clocks of its backup.
@@ -46,8 +46,13 @@ impl NodeCore {
         // A restore or a recovery can lower the level, but either one is followed by an election.
         let mut leadership = self.leadership.subscribe();
         loop {
-            while let Some(leader) = self.own_leadership().filter(|_| !self.is_serving()) {
-                if self.try_raise_level(leader).await.is_none() {
+            // The role changes before the vote is stored, and nothing announces the latter, so that is retried too.
+            while leadership.borrow_and_update().role == RaftRole::Leader && !self.is_serving() {
+                let raised = match self.own_leadership() {
+                    Some(leader) => self.try_raise_level(leader).await,
+                    None => None,
+                };
+                if raised.is_none() {
                     sleep(RETRY_DELAY).await;
                 }
             }
