@@ -205,7 +205,8 @@ func (c *Client) Delete(ctx context.Context, id int64) error {
 }
 
 // jobFields lists the fields of a jobRecord, because a list contains only the fields that the request names.
-const jobFields = "id,kind,queue,name,state,status,title,index,params,attempts,meta,progress,fail_reason,received_at,started_at,ended_at,ops"
+const jobFields = "id,kind,queue,name,state,status,title,index,params,attempts,meta,progress,fail_reason," +
+	"received_at,started_at,ended_at,ops"
 
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
