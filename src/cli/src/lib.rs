@@ -50,8 +50,8 @@ use raftq_api::ErrorBody;
 use self::{
     commands::{
         auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, login, logs,
-        modify, node, pool, priority, queues, rerun, result, results, runners, schedule, show, show_entry, signal,
-        stats, status, submit, token, wait, watch, worker,
+        modify, node, pool, queues, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status,
+        submit, token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -225,9 +225,6 @@ fn run_command(mut global_args: GlobalArgs, output: Console, command: Command) -
 
 /// Parses a command line that starts with the program's name.
 fn parse_words(words: &[OsString]) -> Result<Cli, clap::Error> {
-    if let Some(cli) = nouns::parse_limit_change(words) {
-        return Ok(cli);
-    }
     let arguments = words.get(1..).unwrap_or_default();
     Cli::try_parse_from(words).or_else(|error| implicit_separator::insert_separator(error, arguments))
 }
@@ -307,27 +304,26 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Cancel(args) => modify::cancel(&context, args).await,
         Command::Kill(args) => Box::pin(modify::kill(&context, args)).await,
         Command::Retry(args) => Box::pin(modify::retry(&context, args)).await,
-        Command::Kick(args) => modify::kick(&context, args).await,
         Command::Rerun(args) => rerun::run(&context, args).await,
-        Command::Hold(args) | Command::Bury(args) => modify::hold(&context, args).await,
+        Command::Hold(args) => modify::hold(&context, args).await,
         Command::Unhold(args) => Box::pin(modify::unhold(&context, args)).await,
         Command::Edit(args) => modify::edit(&context, args).await,
-        Command::Queues(noun) => queues::queues(&context, noun.args).await,
+        Command::Queues(_) => queues::queues(&context).await,
+        Command::QueueReset(queue) => queues::reset(&context, &queue).await,
         Command::QueueSet(args) => queues::set(&context, args).await,
         Command::Failures(args) => failures::run(&context, args).await,
         Command::Groups(args) => groups::run(&context, args).await,
         Command::Pause(args) => queues::pause(&context, args).await,
         Command::Resume(args) => queues::resume(&context, args).await,
-        Command::Limits(args) => queues::limit(&context, args).await,
+        Command::Limit(noun) => queues::limit(&context, noun.verb.unwrap_or(queues::LimitVerb::List)).await,
         Command::Policy(args) => queues::policy(&context, args).await,
         Command::Why(args) => inspect::why(&context, args).await,
         Command::Stats(args) => stats::stats(&context, args).await,
         Command::Workers(noun) => inspect::workers(&context, noun.args).await,
+        Command::WorkerEvict { worker, force } => inspect::evict_worker(&context, &worker, force).await,
         Command::Events(args) => inspect::events(&context, args).await,
         Command::Delete(args) => modify::delete(&context, args).await,
-        Command::Priority(args) => priority::run(&context, args).await,
         Command::Archive(args) => modify::archive(&context, args).await,
-        Command::Autoarchive(args) => modify::autoarchive(&context, args).await,
         Command::Drain(args) => drain::run(&context, args).await,
         Command::Pool(args) => pool::run(&context, args).await,
         Command::Runners(args) => Box::pin(runners::run(&context, args)).await,
@@ -340,7 +336,6 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Node(_)
         | Command::Nodes
         | Command::Group(_)
-        | Command::Limit(_)
         | Command::Jobs(_)
         | Command::Worker(_)
         | Command::Beanstalkd(_)

@@ -1,21 +1,19 @@
 //! The verbs of nouns. Every noun has `list` and `show`, and `create`, `set` and `delete` where they apply.
 //!
 //! The nouns here also have flags and a meaning without a verb, so they wrap the flags of that default action.
-//! [`resolve`] maps each form to one command. docs/reference/old-spellings.md lists the hidden forms.
+//! [`resolve`] maps each form to one command. docs/reference/cli-conventions.md lists the hidden forms.
 
-use std::ffi::OsString;
-
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Subcommand};
 
 use crate::{
-    Cli, Command,
+    Command,
     commands::{
         cluster::ClusterArgs,
         inspect::WorkersArgs,
         list::ListArgs,
         modify::DeleteArgs,
         node::NodeArgs,
-        queues::{LimitArgs, LimitVerb, PauseArgs, QueueSetArgs, QueuesArgs, ResumeArgs},
+        queues::{LimitVerb, PauseArgs, QueueSetArgs, ResumeArgs},
         show::ShowArgs,
         show_entry::ListEntry,
         worker::WorkerArgs,
@@ -33,19 +31,20 @@ pub struct Noun<A: Args, V: Subcommand> {
     verb: Option<V>,
 }
 
-/// Unlike a [`Noun`], this accepts a verb after a global flag. The verb would otherwise be read as a limit group's name.
 #[derive(Debug, Args)]
-#[command(disable_help_subcommand = true, mut_args = |argument| argument.hide(true))]
 pub struct LimitNoun {
-    #[command(flatten)]
-    args: LimitArgs,
     #[command(subcommand)]
-    verb: Option<LimitVerb>,
+    pub verb: Option<LimitVerb>,
+}
+
+#[derive(Debug, Args)]
+pub struct QueueNoun {
+    #[command(subcommand)]
+    verb: Option<QueueVerb>,
 }
 
 pub type JobNoun = Noun<ListArgs, JobVerb>;
 pub type NodeNoun = Noun<NodeArgs, NodeVerb>;
-pub type QueueNoun = Noun<QueuesArgs, QueueVerb>;
 pub type WorkerNoun = Noun<WorkerArgs, WorkerVerb>;
 pub type WorkersNoun = Noun<WorkersArgs, WorkerVerb>;
 
@@ -79,7 +78,7 @@ pub enum NodeVerb {
 pub enum QueueVerb {
     /// List queues with their job counts
     #[command(alias = "ls", after_help = "Examples:\n  raftq queue list")]
-    List(QueuesArgs),
+    List,
     /// Show a queue's job counts and settings
     #[command(after_help = "Examples:\n  raftq queue show etl")]
     Show {
@@ -150,13 +149,11 @@ pub fn resolve(command: Command) -> Command {
             Some(NodeVerb::Show { id }) => Command::ShowEntry(ListEntry::Node(id)),
         },
         Command::Group(args) => Command::Groups(args.into()),
-        Command::Limit(LimitNoun { args, verb }) => Command::Limits(verb.map_or(args, Into::into)),
-        Command::Queues(Noun { verb: Some(verb), .. }) => match verb {
-            QueueVerb::List(args) => Command::Queues(Noun { args, verb: None }),
+        Command::Limit(LimitNoun { verb: Some(LimitVerb::List) }) => Command::Limit(LimitNoun { verb: None }),
+        Command::Queues(QueueNoun { verb: Some(verb) }) => match verb {
+            QueueVerb::List => Command::Queues(QueueNoun { verb: None }),
             QueueVerb::Show { queue } => Command::ShowEntry(ListEntry::Queue(queue)),
-            QueueVerb::Reset { queue } => {
-                Command::Queues(Noun { args: QueuesArgs { forget: Some(queue) }, verb: None })
-            }
+            QueueVerb::Reset { queue } => Command::QueueReset(queue),
             QueueVerb::Pause(args) => Command::Pause(args),
             QueueVerb::Resume(args) => Command::Resume(args),
             QueueVerb::Set(args) => Command::QueueSet(args),
@@ -170,28 +167,10 @@ pub fn resolve(command: Command) -> Command {
     }
 }
 
-/// Parses a line such as `raftq limit delete 2`, which released scripts use to limit a group named `delete`. Returns
-/// `None` unless the line is valid only without a verb.
-pub fn parse_limit_change(words: &[OsString]) -> Option<Cli> {
-    let position = words.iter().position(|word| word == "limit")?;
-    if words[..position].iter().any(|word| word == "limits") {
-        return None;
-    }
-
-    // The plural has no verbs.
-    let mut words = words.to_vec();
-    words[position] = "limits".into();
-    let mut cli = Cli::try_parse_from(words).ok()?;
-    let Command::Limits(args) = &mut cli.command else { return None };
-    args.may_lack_name = !args.is_change() && args.is_named_like_verb();
-    (args.is_change() || args.may_lack_name).then_some(cli)
-}
-
 fn resolve_worker_verb(verb: WorkerVerb) -> Command {
-    let args = match verb {
-        WorkerVerb::Show { worker } => return Command::ShowEntry(ListEntry::Worker(worker)),
-        WorkerVerb::List(args) => args,
-        WorkerVerb::Evict { worker, force } => WorkersArgs { forget: Some(worker), force, gpus: false },
-    };
-    Command::Workers(Noun { args, verb: None })
+    match verb {
+        WorkerVerb::List(args) => Command::Workers(Noun { args, verb: None }),
+        WorkerVerb::Show { worker } => Command::ShowEntry(ListEntry::Worker(worker)),
+        WorkerVerb::Evict { worker, force } => Command::WorkerEvict { worker, force },
+    }
 }

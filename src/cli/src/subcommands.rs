@@ -5,8 +5,8 @@ use clap::Subcommand;
 use crate::{
     commands::{
         auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, logs, modify,
-        pool, priority, queues, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status,
-        submit, token, wait, watch,
+        pool, queues, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status, submit,
+        token, wait, watch,
     },
     nouns,
 };
@@ -133,9 +133,6 @@ pub enum Command {
                       raftq retry --since yesterday --queue etl"
     )]
     Retry(modify::RetryArgs),
-    /// Retry jobs, like `raftq retry`, but lift holds if a selection matches no other job
-    #[command(hide = true, alias = "requeue", after_help = "Examples:\n  raftq kick 17")]
-    Kick(modify::KickArgs),
     /// Submit copies of jobs, including jobs that succeeded
     #[command(
         after_help = "Each copy gets a new ID, and dependencies among the jobs also apply to the copies. To run a \
@@ -154,9 +151,6 @@ pub enum Command {
     #[command(after_help = "Changes only jobs that are on hold. To run a failed job again, use `raftq retry`.\n\n\
                             Examples:\n  raftq unhold 17\n  raftq unhold --queue etl")]
     Unhold(modify::UnholdArgs),
-    /// Put jobs on hold, like `raftq hold`
-    #[command(hide = true, after_help = "Examples:\n  raftq bury 17 --reason 'not before Monday'")]
-    Bury(modify::HoldArgs),
     /// Change the fields of jobs that are not running
     #[command(after_help = "Takes the flags of `raftq submit`, and leaves other fields unchanged. -q, -g, -n and \
                             --unique select jobs, so use --set to change those fields. --tenant changes the tenant, \
@@ -175,20 +169,11 @@ pub enum Command {
                       Examples:\n  raftq delete 17\n  raftq delete --state canceled --queue etl --dry-run"
     )]
     Delete(modify::DeleteArgs),
-    /// Change the priority of jobs
-    #[command(
-        hide = true,
-        after_help = "Examples:\n  raftq priority 17 20-29 --to high\n  raftq priority --group nightly --to -5"
-    )]
-    Priority(priority::PriorityArgs),
     /// Hide finished jobs from the default list
     #[command(after_help = "Archived jobs remain available by ID and with `raftq list --archived`.\n\n\
                             Examples:\n  raftq archive 17-99\n  raftq archive --state succeeded --group nightly\n  \
                             raftq archive --filter 'ended_at < 6h'")]
     Archive(modify::ArchiveArgs),
-    /// Archive all finished jobs older than a given age
-    #[command(hide = true, after_help = "Examples:\n  raftq autoarchive 6h\n  raftq autoarchive all")]
-    Autoarchive(modify::AutoarchiveArgs),
     /// Reject or accept new submissions
     #[command(after_help = "Examples:\n  \
                             raftq drain on --reason 'maintenance until noon'\n  \
@@ -202,6 +187,9 @@ pub enum Command {
         after_help = "Examples:\n  raftq queue list\n  raftq queue set etl --fair\n  raftq queue reset etl"
     )]
     Queues(nouns::QueueNoun),
+    /// `raftq queue reset`, which has no top-level form.
+    #[command(skip)]
+    QueueReset(String),
     /// `raftq queue set`, which has no top-level form.
     #[command(skip)]
     QueueSet(queues::QueueSetArgs),
@@ -214,13 +202,13 @@ pub enum Command {
     #[command(after_help = "Examples:\n  raftq resume etl\n  raftq resume --all\n  raftq resume --worker builder-7")]
     Resume(queues::ResumeArgs),
     /// Manage the concurrency and rate of limit groups
-    #[command(after_help = "Add a job to a limit group with `raftq submit --limit NAME`.\n\n\
+    #[command(
+        alias = "limits",
+        after_help = "Add a job to a limit group with `raftq submit --limit NAME`.\n\n\
                             Examples:\n  raftq limit list\n  raftq limit set db 2\n  \
-                            raftq limit set smtp --rate 100/m\n  raftq limit delete db")]
+                            raftq limit set smtp --rate 100/m\n  raftq limit delete db"
+    )]
     Limit(nouns::LimitNoun),
-    /// Like `raftq limit`, without verbs
-    #[command(hide = true, after_help = "Examples:\n  raftq limits db 2")]
-    Limits(queues::LimitArgs),
     /// Show or change cluster-wide limits and retention
     #[command(
         after_help = "Without flags, prints the current policy. Omitted settings keep their values. The defaults \
@@ -307,6 +295,9 @@ pub enum Command {
     /// List workers, like `raftq worker list`
     #[command(hide = true, after_help = "Examples:\n  raftq workers")]
     Workers(nouns::WorkersNoun),
+    /// `raftq worker evict`, which has no top-level form.
+    #[command(skip)]
+    WorkerEvict { worker: String, force: bool },
     /// Stream job events
     #[command(after_help = "Examples:\n  raftq events\n  raftq events --kind finished --json")]
     Events(inspect::EventsArgs),

@@ -34,7 +34,6 @@
 
 pub mod autoscaler;
 pub mod leases;
-mod older_nodes;
 mod protocol;
 mod registration;
 pub mod remote;

@@ -67,8 +67,8 @@ fn wait_for_group_after_cancel_fails_and_reports_totals() {
     assert!(wait.stderr.contains("3 jobs: 2 succeeded, 1 canceled"), "{}", wait.stderr);
 
     assert_eq!(bash(&cluster, "raftq delete 1 && raftq wait -g night").code, 1);
-    bash_ok(&cluster, "raftq groups night --reset && raftq submit -g night -- true && raftq wait -g night");
-    assert_ne!(bash(&cluster, "raftq groups nihgt --reset").code, 0);
+    bash_ok(&cluster, "raftq group reset night && raftq submit -g night -- true && raftq wait -g night");
+    assert_ne!(bash(&cluster, "raftq group reset nihgt").code, 0);
 }
 
 #[test]

@@ -195,7 +195,7 @@ fn pipelined_commands_get_responses_in_order() {
 
 /// The job list is ordered by ID and has 1,000 jobs per page, so the earliest job is on the second page.
 #[test]
-fn peek_and_kick_with_many_delayed_jobs_select_the_earliest() {
+fn peek_and_retry_with_many_delayed_jobs_select_the_earliest() {
     let server = Server::start();
     let put_some = || {
         let mut client = server.connect();

@@ -20,7 +20,7 @@ fn live_jobs(cluster: &Cluster) -> Value {
 #[test]
 fn bench_with_total_and_keep_stops_at_total_and_retains_jobs() {
     let cluster = Cluster::of_one();
-    let report = bench(&cluster, &["submit", "--total", "60", "--batch", "10", "--in-flight", "2", "--keep"]);
+    let report = bench(&cluster, &["submit", "--total", "60", "--per-request", "10", "--in-flight", "2", "--keep"]);
     assert_eq!(report["runs"][0]["missing"], json!(0), "{report}");
     // Requests that are in flight when the total is reached are also counted.
     let acknowledged = report["runs"][0]["acknowledged"].as_u64().unwrap();
@@ -72,7 +72,7 @@ fn bench_with_http_client_options_loses_no_job() {
         assert_eq!(report["runs"][0]["missing"], 0, "{report}");
         assert!(report.to_string().contains(manners[0]), "{report}");
     }
-    let (_, ended) = Process::output(&cluster, &["list", "--status", "success", "-o", "id"]);
+    let (_, ended) = Process::output(&cluster, &["list", "--state", "succeeded", "-o", "id"]);
     assert!(ended.lines().count() >= 4 * 30, "{ended}");
 }
 

@@ -5,7 +5,7 @@ use std::{process::Command, time::Duration};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
-use crate::harness::{CliOutput, Cluster, Process, Session, bash, bash_ok, eventually, raftq};
+use crate::harness::{CliOutput, Cluster, Process, Session, eventually, raftq};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -80,7 +80,7 @@ fn wait_for_command_that_cannot_start_prints_the_cause() {
 fn wait_with_selection_covers_matching_jobs() {
     let cluster = Cluster::of_one();
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments].concat()).stdout.trim().to_owned();
-    submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
+    submit(&["--wait", "-g", "evening", "--on-failure", "finish", "--", "false"]);
     let ids = [(); 2].map(|()| submit(&["-g", "night", "-q", "later", "--", "true"]));
     submit(&["-g", "day", "--sleep", "600"]);
 
@@ -131,11 +131,11 @@ fn failed_command_with_output_file_reports_its_path() {
 #[test]
 fn submit_with_ineffective_limit_or_dependency_prints_warning() {
     let cluster = Cluster::of_one();
-    raftq(&cluster, &["limit", "db", "2"]);
+    raftq(&cluster, &["limit", "set", "db", "2"]);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments, &["--", "false"]].concat());
 
     assert_says(
-        &submit(&["--limit", "dbb", "--on-failure", "error", "--wait"]),
+        &submit(&["--limit", "dbb", "--on-failure", "finish", "--wait"]),
         "the limit group `dbb` does not exist",
     );
     assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).stderr.lines().count(), 1);
@@ -168,12 +168,12 @@ fn why_reports_buried_dependency() {
 
     let output = raftq(&cluster, &["why", &id.to_string()]);
 
-    assert_eq!(output.stdout, format!("blocked: waits for job {blocker}\n"));
+    assert!(output.stdout.starts_with(&format!("blocked: waiting for job {blocker}")), "{}", output.stdout);
     assert_says(&output, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
 }
 
 #[test]
-fn kick_reports_skipped_jobs() {
+fn retry_reports_skipped_jobs() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let ids = [(); 3].map(|()| session.submit(&session.task_with(1, json!({"groups": ["night"]}))));
@@ -181,7 +181,7 @@ fn kick_reports_skipped_jobs() {
     session.verb(ids[1], "cancel", json!({}));
     session.verb(ids[2], "cancel", json!({}));
 
-    let output = raftq(&cluster, &["kick", "-g", "night"]);
+    let output = raftq(&cluster, &["retry", "-g", "night"]);
     assert_eq!(output.code, 0, "{}", output.stdout);
     assert!(output.stdout.starts_with("matched\t1\n"), "{}", output.stdout);
     assert_says(
@@ -189,7 +189,7 @@ fn kick_reports_skipped_jobs() {
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
     );
 
-    let kicked = raftq(&cluster, &["kick", "-g", "night", "--status", "error,canceled"]);
+    let kicked = raftq(&cluster, &["retry", "-g", "night", "--state", "failed,canceled"]);
     assert_eq!(kicked.stdout.lines().next(), Some("matched\t2"));
     assert_eq!(kicked.stderr, "");
 }
@@ -252,14 +252,4 @@ fn submit_with_timeout_without_wait_suggests_time_limit() {
     assert_eq!(job["id"], 1);
 
     assert_eq!(raftq(&cluster, &["submit", "--wait", "--timeout", "5m", "--", "true"]).stderr, "");
-}
-
-#[test]
-fn limit_with_only_a_verb_shows_the_limit_group_of_that_name() {
-    let cluster = Cluster::of_one();
-    assert_eq!(bash(&cluster, "raftq limit delete").code, 2);
-
-    bash_ok(&cluster, "raftq limit delete 2");
-
-    assert_eq!(bash_ok(&cluster, "raftq limit delete"), bash_ok(&cluster, "raftq limit show delete"));
 }

@@ -37,7 +37,7 @@ fn empty_list_on_terminal_mentions_archived_jobs() {
     };
     assert!(!shows_hint("--name nightly"), "it is in the current list");
 
-    assert_eq!(bash(&cluster, "raftq archive --status success").code, 0);
+    assert_eq!(bash(&cluster, "raftq archive --state succeeded").code, 0);
     for (flags, expected) in
         [("", true), ("--name nightly", true), ("--error", false), ("-o id", true), ("--archived", false)]
     {
@@ -128,7 +128,7 @@ fn closed_output_preserves_exit_code() {
         ("why 1", 0),
         ("list", 0),
         ("events --from 0.0", 0),
-        ("kick 99", 1),
+        ("retry 99", 1),
         ("cluster status", 0),
         ("nonsense", 2),
         ("completions bash", 0),
@@ -151,9 +151,9 @@ fn closed_output_preserves_exit_code() {
 fn closed_output_does_not_interrupt_bulk_command() {
     let cluster = Cluster::of_one();
     bash(&cluster, "for i in $(seq 300); do echo '{\"queue\": \"q\", \"kind\": \"x\"}'; done > jobs.jsonl");
-    assert_eq!(bash(&cluster, "raftq submit --batch 10 --file jobs.jsonl | head -1").code, 0);
+    assert_eq!(bash(&cluster, "raftq submit --per-request 10 --file jobs.jsonl | head -1").code, 0);
     assert_eq!(bash(&cluster, "raftq cancel 1-300 | head -1").code, 0);
-    assert_eq!(bash(&cluster, "raftq --json list --status canceled | grep -o '\"id\":' | wc -l").stdout.trim(), "300");
+    assert_eq!(bash(&cluster, "raftq --json list --state canceled | grep -o '\"id\":' | wc -l").stdout.trim(), "300");
 }
 
 #[test]
@@ -238,37 +238,6 @@ fn list_unknown_job_prints_error_and_no_row() {
     assert_eq!(result.code, 1);
     assert_eq!(result.stdout, "1\tqueued\n");
     assert_eq!(result.stderr, "raftq: job 1000: there is no job 1000\n");
-}
-
-#[test]
-fn priority_command_confirms_job_and_value() {
-    let cluster = Cluster::of_one();
-    bash(&cluster, "for i in 1 2 3 4 5 6; do raftq submit -q idle --kind x --args 1; done");
-
-    let swapped = bash(&cluster, "raftq priority 6 5");
-    assert_eq!(swapped.code, 0);
-    assert_eq!(swapped.stdout, "5\tqueued\n");
-    assert_eq!(swapped.stderr, "raftq: job 5 has priority 6\n");
-
-    let plain = bash(&cluster, "raftq priority 6 --to 5");
-    assert_eq!(plain.stdout, "6\tqueued\n");
-    assert_eq!(plain.stderr, "raftq: job 6 has priority 5\n");
-    assert_eq!(bash(&cluster, "raftq list -o id,priority 5 6").stdout, "5\t6\n6\t5\n");
-
-    let misplaced = bash(&cluster, "raftq priority 6 high");
-    assert_eq!(misplaced.code, 2, "{}", misplaced.stderr);
-    assert!(misplaced.stderr.contains("raftq priority ID... --to high"), "{}", misplaced.stderr);
-
-    bash(&cluster, "raftq cancel 4");
-    let ended = bash(&cluster, "raftq priority 6 4");
-    assert_eq!(ended.code, 0, "as it was released");
-    assert_eq!(ended.stdout, "4\tcanceled (unchanged)\n", "as it was released");
-    assert!(
-        ended.stderr.starts_with("raftq: job 4 has already finished (canceled) and was not changed\n"),
-        "{}",
-        ended.stderr
-    );
-    assert!(!ended.stderr.contains("has priority"), "{}", ended.stderr);
 }
 
 #[test]

@@ -39,12 +39,12 @@ const TABLE: &[Case] = &[
     case("sed 's/$/\\r/' two.jsonl | raftq submit --file -", 0, 2, ""),
     case("printf '\\xef\\xbb\\xbf' | cat - two.jsonl | raftq submit --file -", 0, 2, ""),
     // A file is validated before anything is submitted. For a stream, the error shows where to resume.
-    case("raftq submit --batch 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: trailing comma"),
-    case("raftq submit --batch 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
-    case("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "3 jobs were already submitted"),
-    case("cat slip.jsonl | raftq submit --batch 2 --file -", 2, 3, "fix this line and submit the rest"),
+    case("raftq submit --per-request 2 --file slip.jsonl", 2, 0, "line 4: this is not JSON: trailing comma"),
+    case("raftq submit --per-request 2 --file slip.jsonl", 2, 0, "nothing was submitted"),
+    case("cat slip.jsonl | raftq submit --per-request 2 --file -", 2, 3, "3 jobs were already submitted"),
+    case("cat slip.jsonl | raftq submit --per-request 2 --file -", 2, 3, "fix this line and submit the rest"),
     case("raftq submit --file wrong.jsonl", 2, 0, "line 2: retires: "),
-    case("raftq submit --batch 1 --file chain.jsonl", 0, 3, ""),
+    case("raftq submit --per-request 1 --file chain.jsonl", 0, 3, ""),
     // Command lines.
     case("raftq submit -q hold --commands lines.txt", 0, 2, ""),
     case("grep sort lines.txt | raftq submit -q hold --atomic --commands -", 0, 1, ""),

@@ -19,16 +19,9 @@ fn retry_by_selection_repeatedly_never_lifts_a_hold() {
 }
 
 #[test]
-fn requeue_by_selection_with_only_holds_lifts_them_as_released() {
-    let cluster = cluster_with_held_job();
-    bash_ok(&cluster, "raftq requeue -q unserved");
-    assert_eq!(listed_statuses(&cluster), "buried delayed queued");
-}
-
-#[test]
 fn retry_since_selects_only_failures_in_the_period() {
     let cluster = cluster_with_held_job();
-    assert_eq!(bash(&cluster, "raftq submit --on-failure error --wait -- false").code, 1);
+    assert_eq!(bash(&cluster, "raftq submit --on-failure finish --wait -- false").code, 1);
     bash_ok(&cluster, "raftq pause default");
 
     assert!(bash_ok(&cluster, "raftq retry --until 2h").starts_with("matched\t0\n"));

@@ -16,7 +16,7 @@ fn rerun_row_repeatedly_keeps_one_result_per_index() {
     assert_eq!(bash_ok(&cluster, "raftq list -g r -o id"), "1\n3\n5\n");
     assert_eq!(bash_ok(&cluster, "raftq list -g r -o id --history").lines().count(), 5);
 
-    let inputs = bash_ok(&cluster, &format!("raftq submit -d group:r:success --follow -- {BINARY} results"));
+    let inputs = bash_ok(&cluster, &format!("raftq submit -d group:r:success --follow -- {BINARY} inputs"));
     assert_eq!(inputs.lines().count(), 3, "{inputs}");
 
     assert!(bash_ok(&cluster, "raftq delete -g r --index 9 --dry-run").contains("would_change\t0"));

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, RELEASE_0_14, Session, bash, released_program,
+    Cluster, Session, bash,
     views::{piped, piped_with_note},
 };
 
@@ -95,15 +95,19 @@ fn resume_all_names_the_queues_that_stay_paused() {
 }
 
 #[test]
-fn strict_wait_by_key_on_0_14_says_that_it_misses_a_finished_job() {
-    let Some(released) = released_program(RELEASE_0_14) else { return };
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).set_program(Some(&released));
-    cluster.start_all();
-    cluster.settle();
-    piped(&cluster, "submit --unique report --wait -- true");
+fn rerun_more_jobs_than_fit_in_a_request_changes_nothing() {
+    let cluster = Cluster::of_one();
+    piped(&cluster, "submit -q idle -g night --array 1-10001 -- true");
 
-    let output = bash(&cluster, "raftq wait --strict --unique report");
+    for flags in ["--dry-run", "--yes"] {
+        let output = bash(&cluster, &format!("raftq rerun -g night --state waiting {flags}"));
+        assert_eq!(output.code, 2, "{}", output.stderr);
+        assert!(
+            output.stderr.contains("cannot rerun 10001 jobs: the limit is 10000; rerun smaller"),
+            "{}",
+            output.stderr
+        );
+    }
 
-    assert!(output.stderr.contains("too old to report a job that finished"), "{}", output.combined());
+    assert_eq!(piped(&cluster, "submit -q idle -- true"), "10002\n");
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::{
     Cluster, SETTLE, Session, bash, eventually,
     views::{assert_view, on_terminal, on_terminal_of_width, piped},
-    workflows::{claim_workflow, suspend_workflow},
+    workflows::{claim_with_outcomes, suspend_workflow},
 };
 
 /// Polls until the view contains `fragment`, and returns the view.
@@ -47,42 +47,19 @@ fn inspect_jobs_in_each_state_shows_counts_and_selects_the_same_jobs() {
     assert_view(&cluster, "status", &["1 waiting, 1 scheduled, 1 retrying, 0 running, 1 failed, 1 on hold"]);
     assert_view(&cluster, "show 2", &["State retrying: ValueError\n"]);
     assert_view(&cluster, "why --state scheduled", &["Job 3 is scheduled\n"]);
-    assert_view(&cluster, "priority 1-4 --to 1 2>/dev/null", &[": failed\n", ": retrying\n", ": on hold\n"]);
     for (id, state) in (1..).zip(["failed", "retrying", "scheduled", "on-hold", "waiting"]) {
         assert_eq!(piped(&cluster, &format!("list --state {state} -o id")), format!("{id}\n"));
         assert!(piped(&cluster, &format!("delete --state {state} --dry-run")).starts_with("matched\t1\n"), "{state}");
     }
 
-    assert_eq!(piped(&cluster, "list --status failed -o id,status"), "1\tburied\n4\tburied\n");
-    assert_eq!(piped(&cluster, "list --status waiting -o id"), "2\n3\n5\n");
     assert!(!piped(&cluster, "show 2").contains("retrying"));
-    let misplaced = bash(&cluster, "raftq list --status retrying");
-    assert_eq!(misplaced.code, 2, "{}", misplaced.stderr);
-    assert!(misplaced.stderr.contains("use --state retrying"), "{}", misplaced.stderr);
-}
-
-#[test]
-fn change_jobs_by_status_spares_held_and_scheduled_jobs() {
-    let cluster = Cluster::of_one();
-    submit_one_job_per_state(&cluster);
-
-    on_terminal(&cluster, "retry --status waiting --yes 2>/dev/null");
-    assert_view(&cluster, "delete --status failed 2>/dev/null", &["Deleted 1 job."]);
-    for command in ["kick", "retry 4", "cancel", "rerun"] {
-        piped(&cluster, &format!("{command} --status failed"));
-    }
-    assert_eq!(piped(&cluster, "list -o id,state"), "2\twaiting\n3\tscheduled\n4\ton_hold\n5\twaiting\n");
-
-    piped(&cluster, "retry --state scheduled");
-    piped(&cluster, "delete --status failed,on_hold");
-    assert_eq!(piped(&cluster, "list -o id,state"), "2\twaiting\n3\twaiting\n5\twaiting\n");
 }
 
 #[test]
 fn failures_of_pipeline_list_the_cause_before_its_dependents() {
     let cluster = Cluster::of_one();
-    piped(&cluster, "submit --on-failure error -- false");
-    piped(&cluster, "submit --on-failure error -d 1:success -- true");
+    piped(&cluster, "submit --on-failure finish -- false");
+    piped(&cluster, "submit --on-failure finish -d 1:success -- true");
     piped(&cluster, "wait 1-2 || true");
     assert_eq!(piped(&cluster, "failures | cut -f 3"), "exit_nonzero\ndependency\n");
 }
@@ -215,7 +192,7 @@ fn cancel_workflow_without_kill_names_the_running_child() {
     session.submit(&session.task(1));
     suspend_workflow(
         &session,
-        &claim_workflow(&session),
+        &claim_with_outcomes(&session),
         &json!([{ "name": "parts", "type": "children", "jobs": [session.task(1)] }]),
     );
     session.take();

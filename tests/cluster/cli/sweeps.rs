@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::harness::{Cluster, RELEASE_0_11, bash, bash_ok, jobs::listed_statuses, released_program};
+use crate::harness::{Cluster, Process, SETTLE, bash, bash_ok, jobs::listed_statuses};
 
 fn write(cluster: &Cluster, name: &str, content: impl AsRef<[u8]>) {
     fs::write(cluster.directory().join(name), content).expect("the directory is writable");
@@ -45,7 +45,7 @@ fn submit_table_with_a_bad_row_submits_nothing() {
     let long = format!("a\n1\n{}\n", "x".repeat(20_000));
     for table in [&b"a\n1\ncaf\xe9\n"[..], b"a\n1\n\"2\n3\n", b"{\"a\":1}\n\n{\"b\":2}\n", long.as_bytes()] {
         write(&cluster, "table", table);
-        let output = bash(&cluster, "raftq submit --batch 1 --table table -- echo {a}");
+        let output = bash(&cluster, "raftq submit --per-request 1 --table table -- echo {a}");
         assert_eq!(output.code, 2, "{}", output.stderr);
         assert!(output.stderr.contains("line 3"), "{}", output.stderr);
     }
@@ -84,18 +84,19 @@ fn submit_second_run_into_failed_batch_warns_until_it_is_discarded() {
 fn submit_with_misleading_flags_warns_or_fails() {
     let cluster = Cluster::of_one();
     write(&cluster, "app.env", "TOKEN=secret # staging\n");
-    bash_ok(&cluster, "raftq limit smtp --rate 1000/day");
+    bash_ok(&cluster, "raftq limit set smtp --rate 1000/day");
 
-    let flags = "-q idle --env-file app.env --ram 512B --limit smtp --limit smpt --limit api:100/min";
+    let flags = "-q idle --env-file app.env --limit smtp --limit smpt --limit api:100/min";
     let output = bash(&cluster, &format!("raftq submit {flags} -- true"));
     let warnings: Vec<&str> = output.stderr.lines().collect();
 
     assert_eq!(output.code, 0, "{}", output.stderr);
-    assert_eq!(warnings.len(), 3, "{}", output.stderr);
-    for (warning, part) in warnings.iter().zip(["512 MB", "line 1 of app.env", "`smpt` does not exist"]) {
+    assert_eq!(warnings.len(), 2, "{}", output.stderr);
+    for (warning, part) in warnings.iter().zip(["line 1 of app.env", "`smpt` does not exist"]) {
         assert!(warning.contains(part), "{warning}");
     }
 
+    assert_eq!(bash(&cluster, "raftq submit --ram 512B -- true").code, 2);
     assert_eq!(bash(&cluster, "raftq submit --array 1:100 -- true").code, 2);
 }
 
@@ -124,24 +125,15 @@ fn edit_large_group_uses_few_log_entries() {
 }
 
 #[test]
-fn submit_table_and_edit_on_released_node_succeed() {
-    let Some(released) = released_program(RELEASE_0_11) else { return };
+fn submit_array_to_starting_node_keeps_the_indexes() {
     let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).set_program(Some(&released));
+    let arguments = ["submit", "--timeout", "60s", "-q", "idle", "-g", "s", "--array", "1-3", "--", "true"];
+    let submit = Process::start(&cluster, "submit", &arguments);
+
     cluster.node(1).start();
-    cluster.settle();
-    cluster.wait_for_newest_level();
 
-    write(&cluster, "t.csv", "lr\n1e-3\n");
-    let flags = "--follow --table t.csv --limit api:100/min --limit typo";
-    let output = bash(&cluster, &format!("raftq submit {flags} -- echo {{lr}}"));
-    assert_eq!(output.stdout, "1e-3\n", "{}", output.stderr);
-    assert!(output.stderr.contains("`typo` does not exist"), "{}", output.stderr);
-
-    let array = "submit --once -q idle -g s --array 1-2 -- true";
-    assert_eq!(bash_ok(&cluster, &format!("{} {array}", released.display())), "2\n3\n");
-    assert_eq!(bash_ok(&cluster, &format!("raftq {array}")), "2\n3\n");
-    assert_eq!(bash_ok(&cluster, "raftq edit -g s --retries 2"), "2\tqueued\n3\tqueued\n");
+    assert_eq!(submit.ended(SETTLE), Some(0));
+    assert_eq!(bash_ok(&cluster, "raftq list -g s -o index"), "1\n2\n3\n");
 }
 
 #[test]

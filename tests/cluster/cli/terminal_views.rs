@@ -75,11 +75,11 @@ fn repair_member_names_the_canceled_callback_of_its_group() {
 fn select_jobs_on_hold_omits_failed_jobs() {
     let cluster = start_cluster_with_pipeline();
 
-    assert_eq!(piped(&cluster, "list --status on-hold -o id"), "5\n");
-    assert_eq!(piped(&cluster, "list --status on-hold,succeeded -o id"), "4\n5\n");
-    assert_eq!(piped(&cluster, "list --status on-hold,failed -o id"), "1\n5\n6\n7\n");
-    piped(&cluster, "cancel --status on-hold");
-    assert_eq!(piped(&cluster, "list --status canceled -o id"), "5\n");
+    assert_eq!(piped(&cluster, "list --state on-hold -o id"), "5\n");
+    assert_eq!(piped(&cluster, "list --state on-hold,succeeded -o id"), "4\n5\n");
+    assert_eq!(piped(&cluster, "list --state on-hold,failed -o id"), "1\n5\n6\n7\n");
+    piped(&cluster, "cancel --state on-hold");
+    assert_eq!(piped(&cluster, "list --state canceled -o id"), "5\n");
 }
 
 #[test]
@@ -134,14 +134,14 @@ fn change_settings_on_terminal_shows_the_new_settings() {
 fn change_limit_with_one_flag_keeps_the_other_settings() {
     let cluster = Cluster::of_one();
 
-    assert_eq!(piped(&cluster, "limit smtp 3"), "max\t3\nname\tsmtp\nrunning\t0\n");
-    assert_view(&cluster, "limit smtp --rate 100/m", &["smtp - 3 100/m\n"]);
-    assert_view(&cluster, "limit smtp --delay 1h", &["smtp - 3 100/m next start in "]);
-    assert_view(&cluster, "limit smtp --delay 0 --rate none", &["smtp - 3 unlimited\n"]);
-    piped(&cluster, "limit smtp --rate 5/s");
-    assert_view(&cluster, "limit smtp --remove", &["smtp - unlimited unlimited\n"]);
+    assert_eq!(piped(&cluster, "limit set smtp 3"), "max\t3\nname\tsmtp\nrunning\t0\n");
+    assert_view(&cluster, "limit set smtp --rate 100/m", &["smtp - 3 100/m\n"]);
+    assert_view(&cluster, "limit set smtp --delay 1h", &["smtp - 3 100/m next start in "]);
+    assert_view(&cluster, "limit set smtp --delay 0 --rate none", &["smtp - 3 unlimited\n"]);
+    piped(&cluster, "limit set smtp --rate 5/s");
+    assert_view(&cluster, "limit delete smtp", &["smtp - unlimited unlimited\n"]);
     for arguments in ["smtp --rate fast", "smtp 5/s", "--rate 5/s"] {
-        assert_eq!(bash(&cluster, &format!("raftq limit {arguments}")).code, 2, "{arguments}");
+        assert_eq!(bash(&cluster, &format!("raftq limit set {arguments}")).code, 2, "{arguments}");
     }
 }
 

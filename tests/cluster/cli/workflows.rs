@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::{
     BINARY, Cluster, Session, bash,
     views::{assert_view, piped},
-    workflows::{claim_with_outcomes, claim_workflow, suspend_workflow},
+    workflows::{claim_with_outcomes, suspend_workflow},
 };
 
 /// Suspends job 1. Of its children, job 2 has succeeded, job 3 has failed, job 4 is on hold and job 5 is running.
@@ -18,7 +18,7 @@ fn start_workflow(cluster: &Cluster) -> Session<'_> {
         {"name": "cool-off", "type": "sleep", "ms": 18_000_000},
         {"name": "review", "type": "signal", "signal": "approval", "timeout_ms": 86_400_000},
     ]);
-    suspend_workflow(&session, &claim_workflow(&session), &steps);
+    suspend_workflow(&session, &claim_with_outcomes(&session), &steps);
     session.succeed(&session.take(), json!(640));
     session.fail(&session.take(), "exception");
     piped(cluster, "hold 4");
@@ -148,18 +148,18 @@ fn results_read_all_pages_and_report_missing_results() {
 
     let write = r#"--shell 'printf "[\n12345678901234567890123]" > $RAFTQ_RESULT_FILE'"#;
     assert_eq!(piped(&cluster, &format!("submit --wait --name big {write}")), "1002\n");
-    let read = format!("submit --wait -d 1002:success -- {BINARY} results");
+    let read = format!("submit --wait -d 1002:success -- {BINARY} inputs");
     assert_eq!(piped(&cluster, &read), "1003\n");
-    let line = r#"{"id":1002,"name":"big","result":[12345678901234567890123],"status":"success"}"#;
+    let line = r#"{"id":1002,"name":"big","result":[12345678901234567890123],"state":"succeeded","status":"success"}"#;
     assert_eq!(piped(&cluster, "logs 1003").trim_end(), line);
-    assert_view(&cluster, "results 1003", &["ID STATE NAME RESULT\n1002 succeeded big [12345678901234567890123]\n"]);
+    assert_view(&cluster, "inputs 1003", &["ID STATE NAME RESULT\n1002 succeeded big [12345678901234567890123]\n"]);
 
     piped(&cluster, "delete 1002");
-    let deleted = bash(&cluster, "raftq results 1003");
+    let deleted = bash(&cluster, "raftq inputs 1003");
     assert_eq!(deleted.code, 1);
     assert_eq!(deleted.stdout.trim_end(), r#"{"id":1002,"status":null}"#);
     assert_contains(&deleted.stderr, &["1 deleted"]);
-    assert_eq!(bash(&cluster, "env -u RAFTQ_JOB_ID raftq results").code, 2);
+    assert_eq!(bash(&cluster, "env -u RAFTQ_JOB_ID raftq inputs").code, 2);
 }
 
 #[test]

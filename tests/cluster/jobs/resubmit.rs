@@ -1,7 +1,7 @@
 //! Tests of recovery after failures: resubmitting a list, possibly with different limits, and submitting the next
 //! nightly job.
 
-use crate::harness::{Cluster, Node, SETTLE, bash, eventually, released_program};
+use crate::harness::{Cluster, bash};
 
 #[test]
 fn submit_once_distinguishes_jobs_by_env_files_and_directory() {
@@ -119,11 +119,11 @@ fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
 }
 
 #[test]
-fn kick_group_retries_archived_failures_of_its_batch() {
+fn retry_group_retries_archived_failures_of_its_batch() {
     let cluster = Cluster::of_one();
-    bash(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
+    bash(&cluster, "raftq submit -g night --on-failure finish --wait -- false; raftq archive 1");
     for (group, is_retried) in [("day", false), ("night", true)] {
-        let printed = bash(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
+        let printed = bash(&cluster, &format!("raftq retry -g {group} --state failed 2>&1")).stdout;
         assert_eq!(printed.contains("\nchanged\t1\n"), is_retried, "{printed}");
     }
 }
@@ -190,7 +190,7 @@ fn resubmit_list_does_not_rerun_lost_job_without_rerun_on_loss() {
     bash(&cluster, &format!("{submit}; {lose}"));
     let again = bash(
         &cluster,
-        &format!("{submit} -r 1; raftq list -o status,fail_reason; raftq kick 1 >&2; raftq list -o status"),
+        &format!("{submit} -r 1; raftq list -o status,fail_reason; raftq retry 1 >&2; raftq list -o status"),
     );
     assert_eq!(again.stdout, "1\nburied\tlost_contact\nqueued\n");
 }
@@ -205,41 +205,10 @@ fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
         assert!(!printed.contains("kick"), "{printed}");
     }
     // Simulate a user who retries every unsuccessful job.
-    let kicked = bash(&cluster, "raftq kick 1-6 2>&1");
+    let kicked = bash(&cluster, "raftq retry 1-6 2>&1");
     assert_eq!(kicked.code, 1, "{}", kicked.stdout);
     assert!(kicked.stdout.contains("job 5 has replaced this job"), "{}", kicked.stdout);
     assert_eq!(bash(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
-}
-
-#[test]
-fn resubmit_fixed_line_at_level_9_replaces_dependents() {
-    let cluster = at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"]));
-    correct_failed_line(&cluster);
-    assert_eq!(bash(&cluster, "raftq kick 2").code, 0, "members of an older version would kick it");
-}
-
-#[test]
-fn submit_list_in_batches_to_older_node_succeeds() {
-    let Some(released) = released_program("a4ce49b") else { return };
-    let cluster = Cluster::builder().nodes(1).configure();
-    let node = cluster.node(1);
-    node.set_program(Some(&released));
-    node.start();
-    cluster.settle();
-    let is_at_newest_level = || (cluster.status(node)["feature_level"] == 5).then_some(());
-    eventually("the release's newest level is active", SETTLE, is_at_newest_level);
-
-    assert_eq!(bash(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
-}
-
-fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {
-    let cluster = Cluster::builder().nodes(1).configure();
-    start(cluster.node(1));
-    cluster.settle();
-    eventually("the level is in force", SETTLE, || {
-        (cluster.status(cluster.node(1))["feature_level"] == 9).then_some(())
-    });
-    cluster
 }
 
 fn correct_failed_line(cluster: &Cluster) {
@@ -274,17 +243,17 @@ fn correct_failed_line(cluster: &Cluster) {
     assert_eq!(bash(cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
 }
 
-/// A kick processes 1,000 jobs per batch.
+/// A retry processes 1,000 jobs per batch.
 #[test]
-fn kick_large_group_skips_jobs_on_hold() {
+fn retry_large_group_skips_jobs_on_hold() {
     let cluster = Cluster::of_one();
     let submit_held =
-        "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq bury -g big >&2";
-    let kick = "raftq kick -g big --status buried >&2; raftq list -q hold --status queued | wc -l";
+        "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq hold -g big >&2";
+    let kick = "raftq retry -g big --state failed >&2; raftq list -q hold --state waiting | wc -l";
     let line = format!("{submit_held}; raftq submit -g big --wait -- false >&2; {submit_held}; {kick}");
     assert_eq!(bash(&cluster, &line).stdout, "0\n");
     let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {kick}");
-    assert_eq!(bash(&cluster, &nothing_else).stdout, "2200\n");
+    assert_eq!(bash(&cluster, &nothing_else).stdout, "0\n");
 }
 
 #[test]
@@ -301,10 +270,10 @@ fn resubmit_failed_job_with_successful_dependency_reuses_its_id() {
 fn resubmit_list_skips_job_that_failed_by_loss() {
     let cluster = Cluster::of_one();
     let submit =
-        "raftq submit --once --no-rerun-on-loss --on-failure error -q far --shell 'echo paid >> paid; sleep 600'";
+        "raftq submit --once --no-rerun-on-loss --on-failure finish -q far --shell 'echo paid >> paid; sleep 600'";
     let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
     bash(&cluster, &format!("{submit}; {lose}; raftq wait 1"));
-    let again = bash(&cluster, &format!("{submit} 2>&1; raftq kick 1 >&2; raftq list -o id,status")).stdout;
+    let again = bash(&cluster, &format!("{submit} 2>&1; raftq retry 1 >&2; raftq list -o id,status")).stdout;
     assert!(again.contains("so nothing runs"), "{again}");
     assert!(again.ends_with("\n1\n1\tqueued\n"), "{again}");
 }
@@ -333,7 +302,8 @@ fn resubmit_unchanged_or_invalid_list_cancels_nothing() {
     let same = r#""shell": "true", "queue": "far""#;
     let unknown = r#""shell": "echo", "depends": [[99, []]]"#;
 
-    for given in [list(same, ""), list(same, ""), list(same, "--batch 1"), list(unknown, ""), list(unknown, "--atomic")]
+    for given in
+        [list(same, ""), list(same, ""), list(same, "--per-request 1"), list(unknown, ""), list(unknown, "--atomic")]
     {
         let line = format!("{given}; raftq list -o id,status");
         assert_eq!(bash(&cluster, &line).stdout, "1\tqueued\n2\tblocked\n3\tblocked\n", "{given}");
@@ -355,7 +325,7 @@ fn resubmit_waits_for_fixed_line_in_earlier_batch() {
     let cluster = Cluster::of_one();
     let list = |first: &str| {
         let behind = r#"{"shell": "echo b >> ran", "depends": [[-1, ["success"]]]}"#;
-        format!(r#"printf '%s\n' '{{"shell": "{first}"}}' '{behind}' | raftq submit --once --batch 1 --file -"#)
+        format!(r#"printf '%s\n' '{{"shell": "{first}"}}' '{behind}' | raftq submit --once --per-request 1 --file -"#)
     };
     let line = format!("{}; raftq wait 1 >&2; {}; raftq wait 3 4 >&2; cat ran", list("false"), list("echo a >> ran"));
     assert_eq!(bash(&cluster, &line).stdout, "1\n2\n3\n4\na\nb\n");
@@ -374,23 +344,24 @@ fn resubmit_failed_job_uses_new_dependencies() {
 }
 
 #[test]
-fn kick_chain_preserves_delay_of_dependent_job() {
+fn retry_chain_preserves_delay_of_dependent_job() {
     let cluster = Cluster::of_one();
-    let chain = "raftq submit -g g --on-failure error -- test -e ok; raftq submit -g g --delay 1d -d 1:success -- true";
+    let chain =
+        "raftq submit -g g --on-failure finish -- test -e ok; raftq submit -g g --delay 1d -d 1:success -- true";
     let kick =
-        "raftq wait 1 2 >&2; touch ok; raftq kick -g g --status error >&2; raftq wait 1 >&2; raftq kick -g g >&2";
+        "raftq wait 1 2 >&2; touch ok; raftq retry -g g --state failed >&2; raftq wait 1 >&2; raftq retry -g g >&2";
     let line =
-        format!("{chain}; {kick}; raftq list -o status; raftq kick 2 >&2; raftq wait 2 >&2; raftq list 2 -o status");
+        format!("{chain}; {kick}; raftq list -o status; raftq retry 2 >&2; raftq wait 2 >&2; raftq list 2 -o status");
     assert_eq!(bash(&cluster, &line).stdout, "1\n2\nsuccess\ndelayed\nsuccess\n");
 }
 
 #[test]
-fn resubmit_and_kick_skip_failed_job_on_hold() {
+fn resubmit_and_retry_skip_failed_job_on_hold() {
     let cluster = Cluster::of_one();
     let list = "printf 'test -e ok # %s\\n' 1 2 | raftq submit --once -g g --commands - >&2";
     let again =
-        format!("touch ok; raftq kick -g g --status buried >&2; {list}; raftq wait 2 >&2; raftq list -o status");
-    let line = format!("{list}; raftq wait 1 2 >&2; raftq bury 1 --reason Monday >&2; {again}");
+        format!("touch ok; raftq retry -g g --state failed >&2; {list}; raftq wait 2 >&2; raftq list -o status");
+    let line = format!("{list}; raftq wait 1 2 >&2; raftq hold 1 --reason Monday >&2; {again}");
     assert_eq!(bash(&cluster, &line).stdout, "buried\nsuccess\n");
 }
 
@@ -419,7 +390,7 @@ fn edit_resource_request_with_other_fields_resets_increase() {
 const PART_AND_MERGE: &str = r#"printf '%s\n' \
     '{"groups": ["p"], "shell": "test -e ok || exit 1; until test -e go; do sleep 0.1; done; echo part >> ran", "on_failure": "error"}' \
     '{"shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}' \
-    | raftq submit --once --batch 1 --file -"#;
+    | raftq submit --once --per-request 1 --file -"#;
 
 #[test]
 fn resubmit_merge_waits_for_new_parts_in_earlier_batches() {
@@ -445,7 +416,7 @@ fn resubmit_at_job_limit_changes_nothing_and_excludes_replaced_jobs() {
     assert_eq!(bash(&cluster, &list("true", 1, "--atomic")).stdout, before);
     assert_eq!(bash(&cluster, &list("true", 0, "")).stdout, before);
 
-    let printed = bash(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
+    let printed = bash(&cluster, &format!("({}) 2>&1", list("true", 0, "--per-request 1"))).stdout;
     assert!(printed.contains("line 2: depends: a line that this job depends on was rejected"), "{printed}");
     assert!(printed.ends_with(before), "{printed}");
 
@@ -514,7 +485,7 @@ fn resubmit_with_removed_dependency_does_not_wait_for_failed_job() {
 fn resubmit_with_inserted_line_makes_next_batch_wait_for_it() {
     let [b, x, c] = ["b", "x", "c"].map(|name| format!(r#""shell": "echo {name}", "depends": [[-1, ["success"]]]"#));
     assert_eq!(
-        give_again([&[&b, &c], &[&b, &x, &c]], "--batch 1", "true").1,
+        give_again([&[&b, &c], &[&b, &x, &c]], "--per-request 1", "true").1,
         "1\n2\n4\n5\nraftq: jobs: 1 kept, 1 new, 1 replaced (line 4), 1 retried (line 1)\n"
     );
 }
@@ -522,7 +493,7 @@ fn resubmit_with_inserted_line_makes_next_batch_wait_for_it() {
 #[test]
 fn resubmit_job_on_hold_warns_of_ignored_depends() {
     let b = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
-    let (_, printed) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
+    let (_, printed) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq hold 2");
     assert!(printed.starts_with("1\n3\n2\n"), "{printed}");
     assert!(printed.contains("keeps its own depends"), "{printed}");
 }
@@ -564,12 +535,12 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     let printed = bash(&cluster, &list("echo part >> ran")).stdout;
     assert!(printed.starts_with("3\n4\n"), "{printed}");
     assert!(printed.contains("1 failed job outside this list (1)"), "{printed}");
-    let live = bash(&cluster, "raftq kick 2 2>&1");
+    let live = bash(&cluster, "raftq retry 2 2>&1");
     assert_ne!(live.code, 0, "{}", live.stdout);
     assert!(live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);
 
     assert_eq!(
-        bash(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
+        bash(&cluster, &format!("raftq hold 1 >&2; {}", list("echo part >> ran"))).stdout,
         "3\n4\nraftq: jobs: 2 kept, 0 new, 0 replaced\n",
         "it is set aside"
     );
@@ -578,6 +549,6 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
         "part\nmerge\n"
     );
 
-    let again = format!("raftq groups p --new-batch; {}; raftq wait -g p", list("echo part >> ran"));
+    let again = format!("raftq group new-batch p; {}; raftq wait -g p", list("echo part >> ran"));
     assert_eq!(bash(&cluster, &again).code, 0);
 }

@@ -9,7 +9,6 @@ use crate::harness::{
     Call, Cluster, Fault, Node, Process, Session, eventually,
     metrics::metric,
     output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
-    upgrade::{released_cluster, restart_with},
 };
 
 const SOON: Duration = Duration::from_secs(60);
@@ -154,20 +153,4 @@ fn job_with_many_retries_retains_the_files_of_ten_attempts() {
         &seq_output(5000),
         "the oldest attempt",
     );
-}
-
-/// Release cc49442 stores no checksums.
-#[test]
-fn copy_on_a_member_of_an_older_version_is_verified() {
-    let Some((cluster, _)) = released_cluster("cc49442") else { return };
-    let expected = run_verbose_job(&cluster);
-    eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) == 2).then_some(()));
-
-    let upgraded = cluster.leader();
-    restart_with(&cluster, upgraded, None);
-
-    let value = |name: &str| metric(&cluster, upgraded, name);
-    let is_verified = || value("raftq_output_bytes") > Some(0) && value("raftq_output_unreplicated") == Some(0);
-    eventually("the copy is verified", SOON, || is_verified().then_some(()));
-    assert_eq!(fs::read_dir(output_directory(upgraded)).unwrap().count(), 1, "the marker file is gone");
 }

@@ -9,7 +9,7 @@ use nix::sys::{signal::Signal, statvfs::statvfs};
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Fault, LATEST_RELEASE, Node, Process, Session, bash, compile_library, eventually,
+    Cluster, Fault, LATEST_RELEASE, Process, Session, bash, compile_library, eventually,
     output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
     upgrade::{released_cluster, restart_with},
 };
@@ -347,24 +347,6 @@ fn output_during_rolling_upgrade_is_complete() {
         let text = fs::read_to_string(cluster.directory().join("old-client.log")).unwrap();
         assert_same_text(&text, &expected, &format!("{stage}: logs of the released version"));
     }
-}
-
-#[test]
-fn remove_member_of_older_version_warns_about_output() {
-    let Some((cluster, _)) = released_cluster("a4ce49b") else { return };
-    let old = cluster.leader().id;
-    let others: Vec<&Node> = cluster.nodes.iter().filter(|node| node.id != old).collect();
-    others.iter().for_each(|node| restart_with(&cluster, node, None));
-    let next = others[0].id.to_string();
-    eventually("a new node leads", SOON, || {
-        Process::stderr(&cluster, &["cluster", "transfer", &next]);
-        (cluster.leader().id != old).then_some(())
-    });
-
-    let (code, printed) = Process::stderr(&cluster, &["cluster", "remove", &old.to_string()]);
-
-    assert_eq!(code, Some(0), "{printed}");
-    assert!(printed.contains("runs a version that cannot copy output"), "{printed}");
 }
 
 #[test]

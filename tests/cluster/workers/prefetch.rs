@@ -88,17 +88,6 @@ fn claim_with_prefetch_grants_additional_jobs_until_their_start() {
 }
 
 #[test]
-fn claim_with_prefetch_below_level_11_grants_only_free_slots() {
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "10"]);
-    cluster.settle();
-    let session = Session::new(&cluster, "q");
-    session.submit_each(&vec![session.task(1); 4]);
-    let granted = [3, 2].map(|max| session.claim_with(json!({"max": max, "prefetch": 2, "start": true})).len());
-    assert_eq!(granted, [1, 0]);
-}
-
-#[test]
 fn claim_with_invalid_prefetch_is_rejected() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

@@ -217,8 +217,7 @@ fn forget_worker_with_force_requeues_its_jobs() {
     let grants = session.claim_with(json!({"max": 3, "lease_ms": 3_600_000}));
     session.start(&grants[1]);
     session.start(&grants[2]);
-    let forget =
-        |more: &[&str]| Process::output(&cluster, &[&["workers", "--forget", "tester", "--json"], more].concat());
+    let forget = |more: &[&str]| Process::output(&cluster, &[&["worker", "evict", "tester", "--json"], more].concat());
     session.put("/v1/workers/tester", &json!({"kind": "runner", "ttl_ms": 3_600_000})).ok();
     assert_eq!(forget(&[]).0, Some(1), "it may live");
     assert_eq!(session.status(ids[1]), "running");

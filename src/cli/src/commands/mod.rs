@@ -20,7 +20,6 @@ pub mod modify;
 #[cfg(feature = "server")]
 pub mod node;
 pub mod pool;
-pub mod priority;
 pub mod queues;
 pub mod rerun;
 pub mod result;

@@ -2,20 +2,20 @@
 //! batch. Several jobs are rerun in one log entry, and keep the dependencies among them.
 
 use raftq_api::{
-    JobId, RerunResult,
+    ErrorBody, JobId, RerunResult,
     endpoints::{RerunJobs, SelectPurpose},
     full::{BulkAnswer, RerunJobsRequest},
 };
-use raftq_types::{error_code::ErrorCode, limits::JOBS_PER_REQUEST_MAX};
+use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind, exit_for_code},
-    job_changes::{RequiredSelector, ended_callbacks, report::note_predicted_rejections, sparing},
+    job_changes::{RequiredSelector, ended_callbacks, report::note_predicted_rejections},
     output::{error_messages, summary::bulk_summary},
     parse::selector::SelectorArgs,
-    requests::{legacy, lookup, resolve_selector},
+    requests::{lookup, resolve_selector},
 };
 
 #[derive(Debug, clap::Args)]
@@ -30,9 +30,17 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
 
     let selection = &args.select.selection;
-    let selection = sparing::exclude(context, selection, sparing::spared_holds(selection).as_slice()).await?;
-    let ids = resolve_selector::resolve_for_printing(context, &selection, SelectPurpose::Rerun).await?;
+    let ids = resolve_selector::resolve_for_printing(context, selection, SelectPurpose::Rerun).await?;
     let ids: Vec<JobId> = ids.into_iter().map(JobId).collect();
+
+    // Several requests could not keep the dependencies among the jobs.
+    if ids.len() > JOBS_PER_REQUEST_MAX {
+        return Err(CliError::usage(format!(
+            "cannot rerun {} jobs: the limit is {JOBS_PER_REQUEST_MAX}; rerun smaller selections that each include \
+             their dependents, or use `raftq retry` for failed jobs",
+            ids.len()
+        )));
+    }
 
     if args.select.dry_run {
         args.select.note_resolved_times(context);
@@ -49,7 +57,7 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
             (Some(copy), _) if !context.output.is_json() => context.output.line(&copy.to_string())?,
             (_, Some(error)) => {
                 context.output.report_rejection("job", result.of.0, &error_messages::with_field_flags(error));
-                stopped_by = stopped_by.or(Some(error).filter(|error| !legacy::rerun::is_job_error(error)));
+                stopped_by = stopped_by.or(Some(error).filter(|error| !is_job_error(error)));
             }
             _ => {}
         }
@@ -72,22 +80,19 @@ async fn print_forecast(context: &CliContext, ids: &[JobId]) -> CliResult {
     counts.matched = ids.len() as u64;
     let mut document = json!({ "matched": counts.matched });
 
-    // An older node cannot check the jobs without rerunning them.
-    if legacy::cluster_rules(context).await?.ids_name_current_jobs {
-        let mut accepted = 0;
-        for ids in ids.chunks(JOBS_PER_REQUEST_MAX) {
-            let mut request = rerun_request(ids.to_vec());
-            request.dry_run = Some(true);
-            let results = context.request(RerunJobs).body(&request).send().await?.results;
-            accepted += results.iter().filter(|result| result.ok).count() as u64;
-        }
+    let mut accepted = 0;
+    if !ids.is_empty() {
+        let mut request = rerun_request(ids.to_vec());
+        request.dry_run = Some(true);
+        let results = context.request(RerunJobs).body(&request).send().await?.results;
+        accepted = results.iter().filter(|result| result.ok).count() as u64;
+    }
 
-        counts.would_change = Some(accepted);
-        counts.would_refuse = Some(counts.matched - accepted);
-        // A pipe gets only the number of matches, which scripts read as the sole row.
-        if context.output.is_json() {
-            document["would_change"] = accepted.into();
-        }
+    counts.would_change = Some(accepted);
+    counts.would_refuse = Some(counts.matched - accepted);
+    // A pipe gets only the number of matches, which scripts read as the sole row.
+    if context.output.is_json() {
+        document["would_change"] = accepted.into();
     }
 
     context.output.outcome(&bulk_summary("rerun", &counts, true), &document)?;
@@ -102,13 +107,10 @@ fn rerun_request(ids: Vec<JobId>) -> RerunJobsRequest {
 }
 
 async fn submit_copies(context: &CliContext, ids: Vec<JobId>) -> Result<Vec<RerunResult>, CliError> {
-    let request = rerun_request(ids);
-    if request.ids.len() <= JOBS_PER_REQUEST_MAX {
-        match context.request(RerunJobs).body(&request).send().await {
-            // A released node takes `rerun` for a job ID.
-            Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::MethodNotAllowed) => {}
-            response => return Ok(response?.results),
-        }
-    }
-    legacy::rerun::rerun_each(context, &request.ids).await
+    Ok(context.request(RerunJobs).body(&rerun_request(ids)).send().await?.results)
+}
+
+fn is_job_error(error: &ErrorBody) -> bool {
+    let is_of_other = error.details.get("reason").is_some_and(|reason| reason == "submitter");
+    is_of_other || exit_for_code(&error.code) == ExitKind::Failed
 }

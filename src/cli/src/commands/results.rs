@@ -1,7 +1,7 @@
 //! `raftq results` and `raftq inputs`: print the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
-    ApiFeature, ErrorBody, JobId, JobState, JobStatus, MaybeKnown, ResultRecord, Suspension,
+    JobId, JobState, JobStatus, MaybeKnown, ResultRecord,
     endpoints::{
         JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery, SelectPurpose,
     },
@@ -19,8 +19,12 @@ use crate::{
         format::{Cell, ColumnWidth, Style, pluralize, render_columns, truncate_to_width},
         vocabulary::{describe_error, state_cell},
     },
-    parse::selector::{Members, SelectorArgs},
-    requests::{batches, decoded::Decoded, job_json::JobJson, legacy, lookup, resolve_selector},
+    parse::{
+        removed,
+        selector::{Members, SelectorArgs},
+        units::IdRange,
+    },
+    requests::{decoded::Decoded, job_json::JobJson, lookup, resolve_selector},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
@@ -36,7 +40,7 @@ const PARAMS_COLUMNS: std::ops::Range<usize> = 3..3;
 const JOBS_PER_REQUEST: usize = 100;
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("ids", |id| id.hide(true).conflicts_with_all(SelectorArgs::PROPERTIES)))]
+#[command(mut_arg("ids", |ids| ids.hide(true).value_parser(removed::reject::<IdRange>).required_unless_present_any(SelectorArgs::PROPERTIES)))]
 pub struct ResultsArgs {
     #[command(flatten)]
     select: SelectorArgs,
@@ -92,10 +96,7 @@ struct Totals {
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
 
-    let source = match Source::select(&args.select)? {
-        Source::Selection(_) => Source::select(&batches::with_members(context, &args.select, Members::Batch).await?)?,
-        source => source,
-    };
+    let source = Source::select(&args.select);
 
     // A group's results include its archived members. For any other selection, this reports what the archive hides.
     if matches!(source, Source::Selection(_)) && args.select.group.is_none() {
@@ -106,24 +107,17 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
 }
 
 pub async fn inputs(context: &CliContext, args: InputsArgs) -> CliResult {
-    print(context, Source::inputs_of(args.id.as_slice())?, ResultFields { state: true, params: args.params }).await
+    print(context, Source::inputs_of(args.id)?, ResultFields { state: true, params: args.params }).await
 }
 
 /// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
 async fn print(context: &CliContext, source: Source, shown: ResultFields) -> CliResult {
-    if shown.params && !legacy::cluster_has(context, ApiFeature::ResultParams).await? {
-        let message = legacy::upgrade_message("use --params", ApiFeature::ResultParams.since());
-        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
-    }
-
     let render_context = context.output.render_context();
     let mut totals = Totals::default();
     let mut rows = Vec::new();
     let mut after = None;
     loop {
-        let page = source.read_page(context, shown, after).await;
-        let page = page
-            .map_err(|failure| legacy::explain_missing_route(failure, "read the results", ApiFeature::ResultPages))?;
+        let page = source.read_page(context, shown, after).await?;
         totals.add(&page);
 
         for mut result in page.results {
@@ -167,23 +161,19 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
 }
 
 impl Source {
-    fn select(selection: &SelectorArgs) -> Result<Self, CliError> {
+    fn select(selection: &SelectorArgs) -> Self {
         match (&selection.group, selection.property_count()) {
-            (_, 0) => Self::inputs_of(&selection.ids()),
-            (Some(group), 1) => Ok(Self::Group(group.clone())),
-            _ => Ok(Self::Selection(Box::new(selection.properties()))),
+            (Some(group), 1) => Self::Group(group.clone()),
+            _ => Self::Selection(Box::new(selection.with_members(Members::Batch).properties())),
         }
     }
 
-    fn inputs_of(ids: &[u64]) -> Result<Self, CliError> {
+    fn inputs_of(id: Option<u64>) -> Result<Self, CliError> {
         let variable = |name: &str| std::env::var(name).ok()?.parse::<u64>().ok();
-        match (ids, variable("RAFTQ_JOB_ID"), variable("RAFTQ_LEASE")) {
-            (&[id], ..) | (&[], Some(id), None) => Ok(Self::Dependencies(id)),
-            ([], Some(id), Some(lease)) => Ok(Self::OwnJob { id, lease }),
-            ([_, _, ..], ..) => Err(CliError::usage(
-                "cannot read the dependencies of several jobs; for their own results, use `raftq list -o id,result`",
-            )),
-            ([], None, _) => Err(CliError::usage(
+        match (id, variable("RAFTQ_JOB_ID"), variable("RAFTQ_LEASE")) {
+            (Some(id), ..) | (None, Some(id), None) => Ok(Self::Dependencies(id)),
+            (None, Some(id), Some(lease)) => Ok(Self::OwnJob { id, lease }),
+            (None, None, _) => Err(CliError::usage(
                 "cannot read results: this command runs outside a job; specify an ID, or use `raftq results --group NAME`",
             )),
         }
@@ -290,13 +280,7 @@ fn to_row(result: &Decoded<ResultRecord>, width: usize) -> Vec<Cell> {
     let error = describe_error(result.fail_reason.as_deref(), result.error.as_deref());
     let state = match &result.status {
         None => Cell::new("deleted", Style::Plain),
-        Some(status) => {
-            // An older node reports no state, but sends an error only for a job that has failed.
-            let suspension = error.is_none().then_some(Suspension::OnHold);
-            state_cell(
-                result.state.as_ref().and_then(MaybeKnown::known).or_else(|| legacy::states::infer(status, suspension)),
-            )
-        }
+        Some(_) => state_cell(result.state.as_ref().and_then(MaybeKnown::known)),
     };
     let value = result.raw.get("result").map(|value| big_numbers::restore_numbers(value.to_string()));
     vec![

@@ -1,7 +1,7 @@
 //! `raftq signal`: sends a signal to a workflow.
 
 use raftq_api::{
-    ApiFeature, JobId, JobState, MaybeKnown, SignalRequest, UniqueSignalRequest, WaitCause,
+    JobId, JobState, MaybeKnown, SignalRequest, UniqueSignalRequest, WaitCause,
     endpoints::{SendSignal, SignalByKey},
     full::{Field, JobAnswer, UniqueSignalResponse},
     spec::exec_args::format_command_line,
@@ -13,7 +13,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::{input, units},
-    requests::{decoded::Decoded, legacy},
+    requests::decoded::Decoded,
 };
 
 #[derive(Debug, clap::Args)]
@@ -72,14 +72,7 @@ fn build_signal(
 }
 
 async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> CliResult {
-    let response = context.request(SignalByKey).body(request).send_as().await;
-    let response: Decoded<UniqueSignalResponse> = response.map_err(|failure| {
-        if failure.rejection().is_some_and(|error| error.details.contains_key("cause")) {
-            failure
-        } else {
-            legacy::explain_missing_route(failure, "signal by unique key", ApiFeature::StepOutcomes)
-        }
-    })?;
+    let response: Decoded<UniqueSignalResponse> = context.request(SignalByKey).body(request).send_as().await?;
 
     let id = response.id;
     let name = &request.name;
@@ -105,9 +98,7 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
 async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> CliResult {
     let name = &request.name;
     let key = request.key.as_deref().unwrap_or_default();
-    let response = context.request(SendSignal(JobId(id))).body(&request).send_as().await;
-    let response: Decoded<JobAnswer> =
-        response.map_err(|failure| legacy::explain_missing_route(failure, "send the signal", ApiFeature::Signals))?;
+    let response: Decoded<JobAnswer> = context.request(SendSignal(JobId(id))).body(&request).send_as().await?;
 
     // If the job has a successor, that job receives the signal.
     let id = response.job.id.0;

@@ -15,7 +15,7 @@ use serde_json::Value;
 use super::{CliContext, running_job};
 use crate::{
     error::CliError,
-    requests::{decoded::Decoded, job_json::JobJson, legacy},
+    requests::{decoded::Decoded, job_json::JobJson},
 };
 
 /// A request that has not been sent yet. Numbers in a user's JSON keep their full precision in both directions.
@@ -39,8 +39,7 @@ impl CliContext {
 
     /// Reads some fields of a job.
     pub async fn read_job(&self, id: u64, fields: &[Field]) -> Result<JobJson, CliError> {
-        let read = |fields| self.request(ShowJob(JobId(id))).query(&JobQuery { fields }).send_as();
-        legacy::fields::read_with_substitutes(Some(Field::join(fields)), read).await
+        self.request(ShowJob(JobId(id))).query(&JobQuery { fields: Some(Field::join(fields)) }).send_as().await
     }
 
     /// Reads one page of jobs. `J` is `JobRecord`, or [`JobJson`] if the command prints the node's JSON.
@@ -49,13 +48,11 @@ impl CliContext {
         query: &JobListQuery,
     ) -> Result<JobListResponse<J>, CliError> {
         let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
-        let read = |fields| {
-            let request = self.request(ListJobs).query(&JobListQuery { fields, ..query.clone() });
-            request.map_call(|call| call.deadline(self.deadline() + wait).waiting(wait)).send_as()
-        };
-        legacy::fields::read_with_substitutes(query.fields.clone(), read)
+        self.request(ListJobs)
+            .query(query)
+            .map_call(|call| call.deadline(self.deadline() + wait).waiting(wait))
+            .send_as()
             .await
-            .map_err(legacy::explain_missing_selector)
     }
 }
 

@@ -7,15 +7,12 @@
 use std::{
     collections::{BTreeSet, HashMap},
     pin::pin,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Mutex,
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
 use raftq_api::{
-    BulkRequest, JobId, JobStatus,
+    BulkRefusal, BulkRequest, ErrorBody, JobId, JobStatus,
     endpoints::{ChangeJobs, SkippedJobs},
     full::{BulkAnswer, BulkResult, JobRecord, NamedAnswer},
 };
@@ -27,7 +24,6 @@ use super::{
     operation::{Operation, OperationResult},
     prompt,
     report::{self, report_result},
-    sparing,
 };
 use crate::{
     context::CliContext,
@@ -37,10 +33,7 @@ use crate::{
         format::{pluralize, sanitize},
     },
     parse::selector::SelectorArgs,
-    requests::{
-        decoded::Decoded,
-        legacy::bulk::{rejection_to_error, results_from_rejections},
-    },
+    requests::decoded::Decoded,
 };
 
 /// The maximum number of concurrent requests.
@@ -73,29 +66,13 @@ pub struct JobAction {
     /// Replaces `prompt` in a confirmation, if the action has values: `set tenant=acme on` 230 jobs.
     change: Option<String>,
 
-    /// Describes a changed job, so that users notice if they specified the wrong job.
-    pub message: Option<String>,
-    /// Set if a job had already finished, in which case `message` does not apply to that job.
-    found_finished: AtomicBool,
     /// The other jobs that a cancel has ended so far.
     dependents: Mutex<BTreeSet<u64>>,
 }
 
 impl JobAction {
     pub fn new(operation: Operation, prompt: &'static str, example: &'static str) -> Self {
-        Self {
-            operation,
-            prompt,
-            example,
-            change: None,
-            message: None,
-            found_finished: AtomicBool::new(false),
-            dependents: Mutex::default(),
-        }
-    }
-
-    pub fn with_message(self, message: String) -> Self {
-        Self { message: Some(message), ..self }
+        Self { operation, prompt, example, change: None, dependents: Mutex::default() }
     }
 
     pub fn with_change(self, change: String) -> Self {
@@ -106,24 +83,12 @@ impl JobAction {
         self.change.as_deref().unwrap_or(self.prompt)
     }
 
-    /// Returns whether a job had already finished. The API reports no error in this case, so the command succeeds.
-    pub fn was_already_finished(&self) -> bool {
-        self.found_finished.load(Ordering::Relaxed)
-    }
-
     pub fn dependents(&self) -> BTreeSet<u64> {
         self.dependents.lock().expect("no holder of this lock panics").clone()
     }
 
     fn record_dependents(&self, ids: &[JobId]) {
         self.dependents.lock().expect("no holder of this lock panics").extend(ids.iter().map(|id| id.0));
-    }
-
-    /// Returns the job's status if the job had already finished, and records that `message` does not apply.
-    pub fn check_finished<'a>(&self, result: &'a OperationResult) -> Option<&'a JobStatus> {
-        let status = result.status().filter(|status| self.message.is_some() && status.is_final())?;
-        self.found_finished.store(true, Ordering::Relaxed);
-        Some(status)
     }
 }
 
@@ -137,12 +102,6 @@ impl RequiredSelector {
             )));
         }
         Ok(())
-    }
-
-    /// Narrows the selection to the jobs that the user meant to change. See [`sparing`].
-    pub async fn for_change(&self, context: &CliContext, action: &JobAction) -> Result<Self, CliError> {
-        let spared = sparing::spared_by_operation(&self.selection, &action.operation);
-        Ok(Self { selection: Box::pin(sparing::exclude(context, &self.selection, &spared)).await?, ..*self })
     }
 
     pub fn may_prompt(&self) -> bool {
@@ -182,7 +141,6 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
     if !target.dry_run {
         target.check(action)?;
     }
-    let target = &target.for_change(context, action).await?;
     Box::pin(warn_of_failed_workflows(context, &target.selection, &action.operation)).await?;
     if !Box::pin(confirm_action(context, target, action)).await? {
         return Ok(ExitKind::Failed);
@@ -405,8 +363,7 @@ async fn call_in_chunks(
     outcome: &mut BatchOutcome,
 ) -> Result<(), CliError> {
     let is_delete = matches!(action.operation, Operation::Delete);
-    let mut ids_max =
-        if matches!(action.operation, Operation::Cancel(_)) { IDS_PER_CANCEL_MAX } else { IDS_PER_CALL_MAX };
+    let ids_max = if matches!(action.operation, Operation::Cancel(_)) { IDS_PER_CANCEL_MAX } else { IDS_PER_CALL_MAX };
     let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), action.prompt);
 
     let mut remaining = ids.to_vec();
@@ -421,21 +378,12 @@ async fn call_in_chunks(
             remaining.reverse();
         }
 
-        let mut unsent = &remaining[..];
-        while !unsent.is_empty() {
-            let chunk = &unsent[..unsent.len().min(ids_max)];
-            let response = match call_batch(context, chunk, action).await {
-                Ok(response) => response,
+        for chunk in remaining.chunks(ids_max) {
+            match call_batch(context, chunk, action).await {
+                Ok(response) => outcome.record(response),
                 Err(failure) => break 'passes Err(failure),
-            };
-            if response.counts.next.is_some() {
-                ids_max = IDS_PER_CALL_MAX;
             }
-
-            let handled = handled_ids(chunk, &response).len();
-            outcome.record(response);
-            progress.inc(handled as u64);
-            unsent = &unsent[handled..];
+            progress.inc(chunk.len() as u64);
         }
 
         let attempted = remaining.len();
@@ -453,17 +401,7 @@ async fn call_in_chunks(
 
 async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<Decoded<NamedAnswer>, CliError> {
     let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
-    let mut response = context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send_decoded().await?;
-    let ids = handled_ids(ids, &response);
-    if response.results.is_empty() && response.counts.matched == ids.len() as u64 {
-        response.typed.results = results_from_rejections(ids, &response.counts);
-    }
-    Ok(response)
-}
-
-/// Below feature level 14, a node cancels only the first jobs of a long list.
-fn handled_ids<'a>(ids: &'a [u64], response: &NamedAnswer) -> &'a [u64] {
-    if response.counts.next.is_some() { &ids[..ids.len().min(IDS_PER_CALL_MAX)] } else { ids }
+    context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send_decoded().await
 }
 
 /// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an
@@ -493,6 +431,12 @@ async fn apply_in_bulk(context: &CliContext, target: &RequiredSelector, action: 
     report::print_counts(context, action, target, &total)?;
     Box::pin(report::note_recalls(context, action, target, &total)).await;
     Ok(ExitKind::ok_if(total.refused == 0))
+}
+
+fn rejection_to_error(rejection: &BulkRefusal) -> ErrorBody {
+    let code = rejection.code.clone().into();
+    let message = rejection.message.clone();
+    error_messages::with_field_flags(&ErrorBody { code, message, details: Map::new() })
 }
 
 fn bulk_request(target: &RequiredSelector, action: &JobAction) -> BulkRequest {

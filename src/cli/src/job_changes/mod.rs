@@ -7,7 +7,6 @@ pub mod failed_workflows;
 mod operation;
 mod prompt;
 pub mod report;
-pub mod sparing;
 
 pub use self::{
     action::{JobAction, RequiredSelector, add_counts, apply, apply_individually, count_matching},

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobStatus, PriorityRequest, RetryRequest,
-    endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob, SetPriority},
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobStatus, RetryRequest,
+    endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob},
     full::JobRecord,
 };
 use serde::{Deserialize, Serialize};
@@ -25,7 +25,6 @@ pub enum Operation {
     #[serde(skip)]
     EditEach(BTreeMap<JobId, EditRequest>),
     Kick,
-    Priority(PriorityRequest),
     Retry,
     #[serde(rename = "retry")]
     RetryFrom(RetryRequest),
@@ -73,7 +72,6 @@ impl Operation {
             Self::Edit(request) => context.request(EditJob(id)).body(request).into_call(),
             Self::EditEach(requests) => context.request(EditJob(id)).body(&requests[&id]).into_call(),
             Self::Kick => context.request(KickJob(id)).into_call(),
-            Self::Priority(request) => context.request(SetPriority(id)).body(request).into_call(),
             Self::RetryFrom(request) => context.request(RetryJob(id)).body(request).into_call(),
             Self::Retry | Self::Unhold => unreachable!("only the bulk route has this operation"),
         };
@@ -90,7 +88,6 @@ impl OperationResult {
 
 #[cfg(test)]
 mod tests {
-    use raftq_api::Priority;
 
     use super::*;
 
@@ -101,10 +98,6 @@ mod tests {
             (Operation::Unhold, json!({ "verb": "unhold" })),
             (Operation::Bury(BuryRequest::default()), json!({ "verb": "bury" })),
             (Operation::Cancel(cancel), json!({ "verb": "cancel", "kill": true, "after_op": false })),
-            (
-                Operation::Priority(PriorityRequest { priority: Priority(-5) }),
-                json!({ "verb": "priority", "priority": -5 }),
-            ),
         ] {
             assert_eq!(json!(operation.bulk_request(Map::new()))["do"], expected);
         }

@@ -23,7 +23,7 @@ use crate::{
     error::CliError,
     output::{format::pluralize, summary::bulk_summary, vocabulary::state_label},
     parse::{selector::SelectorArgs, units::IdRange},
-    requests::{job_json::JobJson, legacy, pagination::PAGE_MAX, resolve_selector, skipped_jobs, states},
+    requests::{job_json::JobJson, pagination::PAGE_MAX, resolve_selector, skipped_jobs, states},
 };
 
 /// Prints the new status of one job, and returns its result for `--json`.
@@ -34,13 +34,6 @@ pub fn report_result(
     response: &OperationResult,
 ) -> Result<Value, CliError> {
     let changed = response.changed.unwrap_or(true);
-    let finished_as = action.check_finished(response);
-    if let Some(status) = finished_as {
-        context.output.note(&format!(
-            "job {id} has already finished ({}) and was not changed",
-            state_label(states::of_status(status))
-        ));
-    }
     note_unexpected_effects(context, id, action, response);
 
     let (status, state) = match (&action.operation, response.status()) {
@@ -55,9 +48,7 @@ pub fn report_result(
     };
     let unchanged = if changed { "" } else { " (unchanged)" };
     if context.output.is_terminal() {
-        let message = action.message.as_ref().filter(|_| finished_as.is_none());
-        let message = message.map(|message| format!(" {message}")).unwrap_or_default();
-        context.output.line(&format!("job {id}{message}: {state}{unchanged}"))?;
+        context.output.line(&format!("job {id}: {state}{unchanged}"))?;
     } else if !context.output.is_json() {
         context.output.rows(&[], &[vec![id.to_string(), format!("{status}{unchanged}")]])?;
     }
@@ -345,7 +336,7 @@ pub async fn note_recalls(context: &CliContext, action: &JobAction, target: &Req
         return;
     }
     let prefetched = target.selection.clone().and_filter(["lease_phase = prefetched".to_owned()]);
-    // Older clusters reject the filter, and recall nothing.
+    // Ignore errors, because the change has been applied.
     let Ok(ids) = resolve_selector::resolve_live_ids(context, &prefetched).await else { return };
     if !ids.is_empty() {
         context.output.note(&format!(
@@ -384,10 +375,8 @@ async fn running_children(
         ..JobListQuery::default()
     };
     let mut children = context.read_job_page::<JobRecord>(&query).await?.jobs;
-    if !children.is_empty() && legacy::cluster_rules(context).await?.reliable_compensation {
-        // A workflow stops automatically before its next step.
-        children.retain(|child| child.step_count == 0);
-    }
+    // A workflow stops automatically before its next step.
+    children.retain(|child| child.step_count == 0);
 
     let mut parents: BTreeSet<u64> = children.iter().filter_map(|child| Some(child.parent?.0)).collect();
     if !selection.ids.is_empty() {

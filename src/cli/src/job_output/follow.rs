@@ -133,16 +133,12 @@ struct OutputFollower<'a> {
     begins: Option<(AttemptRef, [u64; 2])>,
     /// The number of bytes of standard output and standard error that are no longer available.
     omitted: [u64; 2],
-    /// Whether the cluster's version predates the `all` parameter of the output request.
-    is_old: bool,
-    /// Whether the cluster's version predates output files.
-    is_without_files: bool,
 }
 
 /// How long to wait for a worker to fill a gap in a running command's output.
 const GAP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The output of one attempt. Versions up to a4ce49b omit its lease.
+/// The output of one attempt.
 struct AttemptOutput(OutputResponse);
 
 impl AttemptOutput {
@@ -176,12 +172,6 @@ impl AttemptOutput {
         }
     }
 
-    /// Whether the leader may have more of this output.
-    fn is_truncated(&self) -> bool {
-        let texts = [&self.0.stdout, &self.0.stderr];
-        texts.into_iter().flatten().any(|text| !Written::kept(text).is_whole())
-    }
-
     /// Returns the text in the response and the total number of bytes that the command has written.
     fn window(&self, name: StreamName) -> (&str, Option<u64>) {
         let (text, total) = match name {
@@ -201,8 +191,6 @@ impl<'a> OutputFollower<'a> {
             ended: BTreeSet::new(),
             begins: None,
             omitted: [0; 2],
-            is_old: false,
-            is_without_files: false,
         }
     }
 
@@ -241,21 +229,11 @@ impl<'a> OutputFollower<'a> {
     }
 
     /// Fetches all available output of the newest attempt. Returns `None` if the job was deleted.
-    async fn fetch_output(&mut self, context: &CliContext, id: u64) -> Result<Option<AttemptOutput>, CliError> {
-        let context = context.between_polls();
-        let read = async |all| {
-            context.request(ShowOutput(JobId(id))).query(&OutputQuery { all }).send().await.map(AttemptOutput)
-        };
-        let is_refused =
-            |failure: &CliError, code: ErrorCode| failure.rejection().is_some_and(|error| error.code == code);
-        if !self.is_old {
-            match read(true).await {
-                Err(failure) if is_refused(&failure, ErrorCode::Invalid) => self.is_old = true,
-                Err(failure) if is_refused(&failure, ErrorCode::NotFound) => return Ok(None),
-                answer => return answer.map(Some),
-            }
+    async fn fetch_output(&self, context: &CliContext, id: u64) -> Result<Option<AttemptOutput>, CliError> {
+        match context.between_polls().request(ShowOutput(JobId(id))).query(&OutputQuery { all: true }).send().await {
+            Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound) => Ok(None),
+            response => Ok(Some(AttemptOutput(response?))),
         }
-        read(false).await.map(Some)
     }
 
     /// Prints the output of finished attempts that was not printed live.
@@ -273,13 +251,7 @@ impl<'a> OutputFollower<'a> {
                 continue;
             }
 
-            // Without output files, only the leader can have the part that the report omits.
-            let asks_leader = stored.is_truncated() && self.is_without_files;
-            let more = if asks_leader { self.fetch_output(context, job.id()).await? } else { None };
-            let output = more
-                .filter(|more| more.0.complete && more.attempt_ref().sort_key(&selected_attempt).is_eq())
-                .unwrap_or(stored);
-            self.print(context, job.id(), selected_attempt, &output).await?;
+            self.print(context, job.id(), selected_attempt, &stored).await?;
             self.finish_attempt(context, selected_attempt.lease)?;
         }
         Ok(())
@@ -315,12 +287,10 @@ impl<'a> OutputFollower<'a> {
             let (window, total) = output.window(name);
             let is_uncounted = output.0.complete && total.is_none() && attempt_ref.lease.is_some();
             let may_have_gap = printer.stream(name).has_gap(window, total) || is_uncounted;
-            if !self.is_without_files && may_have_gap {
+            if may_have_gap {
                 let stream = output_reader::OutputStream { job: id, attempt_ref, name };
-                if print_stored_output(context, &stream, &mut printer, total, output.0.complete).await? {
-                    continue;
-                }
-                self.is_without_files = true;
+                print_stored_output(context, &stream, &mut printer, total, output.0.complete).await?;
+                continue;
             }
 
             let new_text = printer.stream(name).new_part(window, total, output.0.complete);
@@ -360,38 +330,37 @@ fn running_attempt(job: &JobJson) -> Option<AttemptRef> {
     })
 }
 
-/// Prints new output from the nodes' files. Returns false if the nodes do not store output files.
+/// Prints new output from the nodes' files.
 async fn print_stored_output(
     context: &CliContext,
     stream: &output_reader::OutputStream,
     printer: &mut AttemptPrinter,
     total: Option<u64>,
     is_complete: bool,
-) -> Result<bool, CliError> {
+) -> Result<(), CliError> {
     loop {
         let offset = printer.stream(stream.name).bytes;
         let chunk = match stream.read(context, ByteRange::From(offset)).await {
             // The job has been deleted.
             Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound) => {
-                return Ok(true);
+                return Ok(());
             }
             chunk => chunk?,
         };
 
         match chunk {
-            StreamChunk::Unsupported => return Ok(false),
             StreamChunk::Empty { absent, .. } => {
                 // Without any output, there is no sign that the attempt wrote files.
                 if let Some(members) = absent.filter(|_| is_complete && offset > 0) {
                     output_reader::warn_unreachable_members(context, stream.job, &members);
                 }
-                return Ok(true);
+                return Ok(());
             }
             StreamChunk::Bytes { begins, bytes, absent, .. } => {
                 // The worker of a running command may still upload the missing bytes.
                 let has_gap = begins > offset;
                 if has_gap && !is_complete && printer.stream(stream.name).should_wait_for_gap(GAP_TIMEOUT) {
-                    return Ok(true);
+                    return Ok(());
                 }
                 if let Some(members) = absent.filter(|_| has_gap) {
                     output_reader::warn_unreachable_members(context, stream.job, &members);
@@ -405,7 +374,7 @@ async fn print_stored_output(
 
         context.output.check_stdout_open()?;
         if total.is_some_and(|total| printer.stream(stream.name).bytes >= total) {
-            return Ok(true);
+            return Ok(());
         }
     }
 }

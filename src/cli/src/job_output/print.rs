@@ -255,7 +255,7 @@ async fn print_stream(
         first = first.and_then(|chunk| chunk.into_last_lines(lines));
         match first {
             Some(StreamChunk::Bytes { begins, .. }) => offset = begins,
-            Some(StreamChunk::Empty { .. } | StreamChunk::Unsupported) => {}
+            Some(StreamChunk::Empty { .. }) => {}
             None => (offset, attempt) = output_reader::find_last_lines(context, stream, lines).await?,
         }
     }
@@ -269,10 +269,6 @@ async fn print_stream(
         };
 
         match chunk {
-            StreamChunk::Unsupported => {
-                print_excerpt(context, stream.job).await?;
-                return Ok(StreamOutcome::Done);
-            }
             StreamChunk::Empty { attempt_ref, absent: members, .. } => {
                 *absent = members.or(absent.take());
                 sink.finish()?;
@@ -294,12 +290,6 @@ async fn print_stream(
         }
         context.output.check_stdout_open()?;
     }
-}
-
-/// The fallback for a cluster that does not store full output.
-async fn print_excerpt(context: &CliContext, id: u64) -> CliResult {
-    context.output.note(&format!("this cluster's version stores only the start and end of the output of job {id}"));
-    excerpt::print_all(context, &[id]).await
 }
 
 /// Marks the bytes that are missing if a read at offset `requested` returned a chunk that starts at `received`.

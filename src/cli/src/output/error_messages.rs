@@ -62,7 +62,7 @@ fn message_for_flag(error: &ErrorBody) -> Option<String> {
     let field = error.details.get("field")?.as_str()?;
     let (flag, unit) = flag_for_field(field.strip_prefix("spec.").unwrap_or(field))?;
     let problem = error.message.strip_prefix(field)?.strip_prefix(": ")?;
-    // An older node reports no cause. Converting its rejection recovers the cause.
+    // If the error has only a message, converting it recovers the cause.
     let details = if error.details.contains_key("cause") {
         error.details.clone()
     } else {
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_of_older_nodes_are_displayed_in_flag_syntax() {
+    fn errors_without_cause_are_displayed_in_flag_syntax() {
         for (field, message, translated) in [
             ("needs.cores", "must be from 0 to 4096", "--cores: must be from 0 to 4096"),
             ("needs.ram_mb", "must be from 0 to 67108864", "--ram: must be from 0 to 64T"),

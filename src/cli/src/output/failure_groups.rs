@@ -14,7 +14,7 @@ use crate::{
     requests::job_json::JobJson,
 };
 
-/// Returns whether the group's jobs have failed or are retrying. Older nodes report only failed jobs.
+/// Returns whether the group's jobs have failed or are retrying.
 pub fn state_of(group: &FailureGroupView) -> JobState {
     group.state.as_ref().and_then(MaybeKnown::known).unwrap_or(JobState::Failed)
 }
@@ -112,10 +112,9 @@ pub fn list_command(groups: &[FailureGroupView], selection: &SelectorArgs) -> St
 
 /// The group's filter includes the filter of the request, and therefore the IDs and the unique key.
 fn retry_command(group: &FailureGroupView, selection: &SelectorArgs) -> String {
-    let state = Vec::from_iter(group.state.as_ref().and_then(MaybeKnown::known));
-    let status = state.is_empty().then(|| "failed".to_owned());
+    let state = vec![group.state.as_ref().and_then(MaybeKnown::known).unwrap_or(JobState::Failed)];
     let filter = Some(group.select.filter.clone());
-    command_line("retry", &SelectorArgs { ids: Vec::new(), state, status, unique: None, filter, ..selection.clone() })
+    command_line("retry", &SelectorArgs { ids: Vec::new(), state, unique: None, filter, ..selection.clone() })
 }
 
 fn command_line(command: &str, selection: &SelectorArgs) -> String {

@@ -61,7 +61,7 @@ pub fn indented_json(value: &Value, lines_max: usize) -> String {
     }
 }
 
-/// Returns the job's title. Requires the field `title`, for which an older node sends the ops.
+/// Returns the job's title. Requires the field `title`.
 pub fn title(job: &JobRecord) -> String {
     job.title.clone().unwrap_or_else(|| command(&job.ops))
 }

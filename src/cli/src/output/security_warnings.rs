@@ -63,7 +63,7 @@ mod tests {
             assert!(text.starts_with(summary.unwrap_or_default()), "{status:?}: {text}");
         }
 
-        assert_eq!(insecure_warning(&ClusterStatus::default()), None, "an older node says nothing");
-        assert_eq!(auth_summary(&ClusterStatus::default()), None, "an older node says nothing");
+        assert_eq!(insecure_warning(&ClusterStatus::default()), None);
+        assert_eq!(auth_summary(&ClusterStatus::default()), None);
     }
 }

@@ -10,7 +10,7 @@ pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String
         return "No jobs match.".to_owned();
     }
     let (infinitive, past) = conjugate(verb);
-    // In a dry run, an older node only counts the matches.
+    // A dry run that only counts the matches makes no prediction.
     let would_change = counts.would_change.unwrap_or(counts.matched);
     let refused = if is_dry_run { counts.would_refuse.unwrap_or(0) } else { counts.refused };
     let unchanged = if is_dry_run { counts.matched.saturating_sub(would_change + refused) } else { counts.unchanged };

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use raftq_api::{JobState, JobStatus, endpoints::JobListQuery, statuses_meant};
-use raftq_types::job::Status;
 
 use super::units::{self, IdRange};
 
@@ -22,10 +21,6 @@ pub struct SelectorArgs {
     #[arg(help_heading = HELP_HEADING, long, value_name = "STATE,...", value_delimiter = ',')]
     #[arg(value_parser = parse_state)]
     pub state: Vec<JobState>,
-    /// Select jobs by API status, separated by commas: queued, delayed, blocked, buried, reserved, running, canceling,
-    /// success, error or canceled. Prefer --state
-    #[arg(help_heading = HELP_HEADING, long, hide = true, value_name = "STATUS,...", value_parser = parse_statuses)]
-    pub status: Option<String>,
     /// Select jobs in this queue
     #[arg(help_heading = HELP_HEADING, long, short)]
     pub queue: Option<String>,
@@ -65,6 +60,9 @@ pub struct SelectorArgs {
     /// Include archived jobs
     #[arg(help_heading = HELP_HEADING, long)]
     pub archived: bool,
+    /// The API statuses to which a command has narrowed the selection.
+    #[arg(skip)]
+    pub status: Option<String>,
     #[arg(skip)]
     pub period: Period,
     /// Only for commands that read jobs.
@@ -78,7 +76,7 @@ pub enum Period {
     /// Any part of the job's life.
     #[default]
     Lifetime,
-    /// The job's failure, as released for `retry`.
+    /// The job's failure, for `retry`.
     Failure,
 }
 
@@ -108,25 +106,24 @@ macro_rules! text_properties {
     ($($flag:ident => $parameter:ident,)*) => {
         impl SelectorArgs {
             /// The flags that select jobs by their properties.
-            pub const PROPERTIES: [&str; 13] = ["state", $(stringify!($flag),)* "since", "until"];
+            pub const PROPERTIES: [&str; 12] = ["state", $(stringify!($flag),)* "since", "until"];
 
             /// Returns the values in the order of [`Self::PROPERTIES`].
-            fn property_values(&self) -> [Option<String>; 13] {
+            fn property_values(&self) -> [Option<String>; 12] {
                 // Without `..`, the compiler rejects a new field that is neither in the list nor handled here.
-                let Self { $($flag,)* since, until, state: _, ids: _, archived: _, period: _, members: _ } = self;
+                let Self { $($flag,)* since, until, state: _, status: _, ids: _, archived: _, period: _, members: _ } = self;
                 let [since, until] = [*since, *until].map(|time| time.map(|at| at.to_string()));
                 [self.state_names(), $($flag.clone(),)* since, until]
             }
 
             fn into_text_query(self) -> JobListQuery {
-                JobListQuery { $($parameter: self.$flag,)* ..JobListQuery::default() }
+                JobListQuery { status: self.status, $($parameter: self.$flag,)* ..JobListQuery::default() }
             }
         }
     };
 }
 
 text_properties! {
-    status => status,
     queue => queue,
     group => group,
     name => name,
@@ -160,7 +157,7 @@ impl SelectorArgs {
 
     /// Returns the number of properties that the selection restricts.
     pub fn property_count(&self) -> usize {
-        self.flags().count()
+        self.flags().count() + usize::from(self.status.is_some())
     }
 
     /// Returns whether the selection specifies states or statuses, so that no default applies.
@@ -192,9 +189,9 @@ impl SelectorArgs {
         JobListQuery {
             state: self.state_names(),
             members: self.members.map(|members| members.name().to_owned()),
-            // Older nodes omit the archived members of a batch by default.
+            // A batch includes its archived members.
             archived: (self.includes_archived() || self.members == Some(Members::Batch)).then_some(true),
-            ..self.clone().with_api_statuses().with_period_as_filter().into_text_query()
+            ..self.clone().with_period_as_filter().into_text_query()
         }
     }
 
@@ -203,22 +200,14 @@ impl SelectorArgs {
         self.archived || (self.since.is_some() && self.period == Period::Lifetime)
     }
 
+    /// Makes `--group` select these members.
+    pub fn with_members(&self, members: Members) -> Self {
+        Self { members: self.group.is_some().then_some(members), ..self.clone() }
+    }
+
     /// Returns this selection with other statuses.
     pub fn with_statuses(&self, statuses: &[JobStatus]) -> Self {
         Self { status: Some(JobStatus::join(statuses)), ..self.clone() }
-    }
-
-    /// Translates `on-hold`. In the API, jobs on hold share the status `buried` with failed jobs.
-    fn with_api_statuses(self) -> Self {
-        let words: Vec<&str> = self.status.iter().flat_map(|status| status.split(',')).collect();
-        if !words.iter().copied().any(is_on_hold) {
-            return self;
-        }
-        let includes_failed = words.iter().any(|word| statuses_meant(word).contains(&Status::Buried));
-        let statuses: Vec<&str> =
-            words.iter().map(|&word| if is_on_hold(word) { Status::Buried.name() } else { word }).collect();
-        let status = Some(statuses.join(","));
-        Self { status, ..self }.and_filter((!includes_failed).then(|| "not (suspended = failed)".to_owned()))
     }
 
     fn with_period_as_filter(self) -> Self {
@@ -257,7 +246,8 @@ pub fn join_ids<'a>(ids: impl IntoIterator<Item = &'a u64>) -> String {
 
 pub fn parse_state(text: &str) -> Result<JobState, String> {
     JobState::parse(text.trim()).ok_or_else(|| {
-        let hint = if statuses_meant(text).is_empty() { "" } else { "; for an API status, use --status" };
+        let hint =
+            if statuses_meant(text).is_empty() { "" } else { "; for an API status, use `--filter 'status = STATUS'`" };
         format!("invalid state '{text}': expected one of {}{hint}", state_words())
     })
 }
@@ -272,23 +262,6 @@ fn parse_text(text: &str) -> Result<String, String> {
     if text.trim().is_empty() { Err("expected a value that is not blank".to_owned()) } else { Ok(text.to_owned()) }
 }
 
-fn parse_statuses(text: &str) -> Result<String, String> {
-    let is_unknown = |word: &&str| !word.is_empty() && statuses_meant(word).is_empty() && !is_on_hold(word);
-    match text.split(',').map(str::trim).find(is_unknown) {
-        None => Ok(text.to_owned()),
-        Some(word) if JobState::parse(word).is_some() => Err(format!("'{word}' is a state: use --state {word}")),
-        Some(word) => Err(format!(
-            "invalid status '{word}': expected one of {}; or use --state with one of {}",
-            Status::ALL.map(Status::name).join(", "),
-            state_words()
-        )),
-    }
-}
-
-fn is_on_hold(word: &str) -> bool {
-    JobState::parse(word) == Some(JobState::OnHold)
-}
-
 fn state_words() -> String {
     JobState::ALL.map(|state| state.name().replace('_', "-")).join(", ")
 }
@@ -299,10 +272,7 @@ mod tests {
 
     #[test]
     fn parse_selector_with_wrong_flag_or_blank_value_is_rejected() {
-        assert_eq!(parse_statuses("failed,retrying").unwrap_err(), "'retrying' is a state: use --state retrying");
-        assert!(parse_statuses("done").unwrap_err().contains("waiting, scheduled, retrying"));
-        assert!(parse_statuses("on_hold,on-hold,buried,pending").is_ok());
-        assert!(parse_state("buried").unwrap_err().ends_with("use --status"));
+        assert!(parse_state("buried").unwrap_err().contains("--filter"));
         assert!(parse_text(" ").is_err());
         assert!(parse_indexes("").is_err());
     }

@@ -6,13 +6,21 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftq_api::{full::Field, parse_priority, spec::exec_args::format_command_line};
+use raftq_api::{full::Field, spec::exec_args::format_command_line};
 
+use super::removed;
 use crate::Cli;
 
 /// The message that replaces clap's, if there is a better one.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
 pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
+    // A likely verb is no name of a limit group, so its hint comes first.
+    let is_operand = matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::ValueValidation);
+    let verb_hint = is_operand.then(|| missing_verb_hint(words)).flatten();
+    if let Some(hint) = verb_hint.or_else(|| removed::replacement_hint(error, words)) {
+        return Some(hint);
+    }
+
     match error.kind() {
         ErrorKind::InvalidUtf8 => {
             let word = words.iter().find(|word| word.to_str().is_none())?;
@@ -23,13 +31,9 @@ pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
         }
         ErrorKind::InvalidSubcommand => {
             let word = context_text(error, ContextKind::InvalidSubcommand)?;
-            missing_verb_hint(words).or_else(|| foreign_command_hint(word, args_after_command(word, words)?))
+            foreign_command_hint(word, args_after_command(word, words)?)
         }
         ErrorKind::UnknownArgument => unknown_argument_hint(error, words),
-        ErrorKind::ValueValidation => {
-            let word = context_text(error, ContextKind::InvalidValue)?;
-            missing_verb_hint(words).or_else(|| priority_order_hint(word, words))
-        }
         _ => None,
     }
 }
@@ -155,12 +159,6 @@ fn concurrency_hint(flag: &str, words: &[OsString]) -> Option<String> {
     let name = flag.split('=').next().filter(|name| *name == "--concurrency")?;
     let (_, suggestion) = CONCURRENCY_HINTS.iter().find(|(command, _)| args_after_command(command, words).is_some())?;
     Some(format!("unknown flag `{name}`: {suggestion}"))
-}
-
-/// Handles `raftq priority 17 high`.
-fn priority_order_hint(word: &str, words: &[OsString]) -> Option<String> {
-    let is_meant = words.iter().any(|word| word == "priority") && parse_priority(word).is_ok();
-    is_meant.then(|| format!("invalid job ID '{word}': to set a priority, use `raftq priority ID... --to {word}`"))
 }
 
 /// Flags of Slurm and other tools for which clap would suggest the wrong flag or nothing.

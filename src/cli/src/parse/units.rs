@@ -18,23 +18,6 @@ use raftq_types::units;
 
 const MEGABYTE: u64 = 1 << 20;
 
-/// The value of a flag that takes a size.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Size {
-    pub megabytes: u64,
-    /// Whether the unit was `B`, which every release has read as MB.
-    has_byte_suffix: bool,
-}
-
-impl Size {
-    /// Returns a warning if the user probably meant another size.
-    pub fn warning(self, flag: &str) -> Option<String> {
-        let megabytes = self.megabytes;
-        self.has_byte_suffix
-            .then(|| format!("{flag} {megabytes}B means {megabytes} MB, not bytes; use one of the units K, M, G or T"))
-    }
-}
-
 /// Parses a duration such as `1500ms`, `10min` or `1h30m`, or Slurm's `1:00:00` and `2-12:00:00`. A bare number means
 /// seconds.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
@@ -100,7 +83,7 @@ pub fn parse_cores(text: &str) -> Result<Cores, String> {
 }
 
 /// Parses a size such as `500M` or `4GiB`, and rounds it up to whole megabytes. A bare number means megabytes.
-pub fn parse_size(text: &str) -> Result<Size, String> {
+pub fn parse_megabytes(text: &str) -> Result<u64, String> {
     let digits = text.trim_end().trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let unit = text[digits.len()..].trim_end();
     let number: f64 = digits
@@ -108,21 +91,20 @@ pub fn parse_size(text: &str) -> Result<Size, String> {
         .parse()
         .map_err(|_| format!("invalid size '{text}': expected a value such as 500, 500M or 2G"))?;
 
-    let has_byte_suffix = unit.eq_ignore_ascii_case("b");
-    let unit_bytes = if unit.is_empty() || has_byte_suffix { Some(MEGABYTE) } else { units::size_unit_bytes(unit) };
+    let unit_bytes = match unit {
+        "" => Some(MEGABYTE),
+        // Other tools read `500B` as bytes, which is never a useful size here.
+        "b" | "B" => None,
+        _ => units::size_unit_bytes(unit),
+    };
     let unit_bytes = unit_bytes.ok_or_else(|| format!("invalid size unit '{unit}': expected K, M, G or T"))?;
 
     let megabytes = number * (unit_bytes as f64 / MEGABYTE as f64);
     if (0.0..9e15).contains(&megabytes) {
-        Ok(Size { megabytes: megabytes.ceil() as u64, has_byte_suffix })
+        Ok(megabytes.ceil() as u64)
     } else {
         Err(format!("invalid size '{text}': the value is out of range"))
     }
-}
-
-/// Like [`parse_size`], for a value that gets no warning.
-pub fn parse_megabytes(text: &str) -> Result<u64, String> {
-    parse_size(text).map(|size| size.megabytes)
 }
 
 /// A job ID (`17`) or an inclusive range of IDs (`17-30`).
@@ -339,13 +321,11 @@ mod tests {
     }
 
     #[test]
-    fn parse_size_in_any_spelling_warns_only_about_bytes() {
-        for (text, megabytes) in [("4GiB", 4096), ("4Gi", 4096), ("4 GB", 4096), ("1500k", 2), ("512B", 512)] {
-            let size = parse_size(text).expect(text);
-            assert_eq!(size.megabytes, megabytes, "{text}");
-            assert_eq!(size.warning("--ram").is_some(), text == "512B", "{text}");
+    fn parse_size_accepts_every_unit_except_bytes() {
+        for (text, megabytes) in [("4GiB", 4096), ("4Gi", 4096), ("4 GB", 4096), ("1500k", 2)] {
+            assert_eq!(parse_megabytes(text), Ok(megabytes), "{text}");
         }
-        assert!(["", "G", "-1", "1e400", "4iB"].iter().all(|text| parse_size(text).is_err()));
+        assert!(["", "G", "-1", "1e400", "4iB", "500B", "500b"].iter().all(|text| parse_megabytes(text).is_err()));
     }
 
     #[test]

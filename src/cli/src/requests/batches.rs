@@ -1,44 +1,27 @@
-//! Starts batches, and selects their members (docs/reference/batches.md).
+//! Starts batches, and reports their deleted members (docs/reference/batches.md).
 
 use raftq_api::{
-    ErrorBody, Release, StartBatchRequest,
+    StartBatchRequest,
     endpoints::{ListGroupResults, PageQuery, StartBatch},
 };
-use raftq_types::error_code::ErrorCode;
 
-use super::legacy;
 use crate::{
     context::{CliContext, running_job},
     error::CliError,
     output::format::pluralize,
-    parse::selector::{Members, SelectorArgs},
 };
 
 /// Starts a new batch in the group.
 pub async fn start(context: &CliContext, group: &str) -> Result<(), CliError> {
-    if !legacy::cluster_rules(context).await?.runs_own_batches {
-        let message = legacy::upgrade_message("start a new batch", Release(13));
-        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
-    }
     send(context, group, StartBatchRequest { only_for_run: false }).await
 }
 
 /// If a run of a schedule runs this command, gives that run its batch in the group, which a submission would have done.
 pub async fn start_for_run(context: &CliContext, group: &str) -> Result<(), CliError> {
-    if running_job().is_none() || !legacy::cluster_rules(context).await?.runs_own_batches {
+    if running_job().is_none() {
         return Ok(());
     }
     send(context, group, StartBatchRequest { only_for_run: true }).await
-}
-
-/// Makes `--group` select these members. An older cluster selects every job whose own groups name the group.
-pub async fn with_members(
-    context: &CliContext,
-    selection: &SelectorArgs,
-    members: Members,
-) -> Result<SelectorArgs, CliError> {
-    let applies = selection.group.is_some() && legacy::cluster_rules(context).await?.membership_defines_batches;
-    Ok(SelectorArgs { members: applies.then_some(members), ..selection.clone() })
 }
 
 /// Warns if the group's batch has deleted members. Ignores read errors.

@@ -25,12 +25,7 @@ pub fn apply(global_args: &mut GlobalArgs) -> Result<(), CliError> {
     let Some(directory) = select(global_args) else { return Ok(()) };
     apply_connection(global_args, &directory)?;
 
-    // A token that an earlier version stored for these servers is replaced only by another login.
-    let keeps_legacy_token = global_args.credentials.is_none()
-        && !directory.is_from_login()
-        && GlobalArgs::names_servers()
-        && token_source::has_legacy_token(&global_args.server);
-    if !token_source::is_specified(global_args) && !keeps_legacy_token {
+    if !token_source::is_specified(global_args) {
         global_args.token_file = Some(directory.token_path());
     }
     global_args.credentials = Some(directory.path().to_owned());
@@ -42,7 +37,6 @@ pub fn apply_or_use_socket(global_args: &mut GlobalArgs) -> Result<(), CliError>
     // The directory from `cluster init` is no choice, and it misses the rotations that others perform.
     let has_identity = global_args.credentials.is_some()
         || token_source::is_specified(global_args)
-        || token_source::has_legacy_token(&global_args.server)
         || select(global_args).is_some_and(|directory| directory.is_from_login());
     if !has_identity && let Some(socket) = admin_socket(global_args) {
         global_args.server = vec![format!("unix:{}", socket.display())];

@@ -135,7 +135,7 @@ impl CredentialsDir {
         }
         match (self.read(CLUSTER_ID), &cluster.id) {
             (Some(stored), Some(id)) => stored.trim() == id,
-            // A directory from `raftq join` or from 0.14.0 has no ID.
+            // A directory from `raftq join` has no ID.
             _ => cluster.trust.servers.iter().any(|server| self.knows(server)),
         }
     }
@@ -279,7 +279,7 @@ impl CredentialsDir {
             return Ok(());
         }
 
-        // A directory from 0.13.0 does not say which servers were learned.
+        // Without that file, the servers that the cluster reports count as learned.
         let old_learned = if self.read(LEARNED).is_some() { self.addresses(LEARNED) } else { trust.servers.clone() };
         let is_first = |server: &String| Authority::parse(server) == Authority::parse(first);
         let (mut learned, configured): (Vec<_>, Vec<_>) =

@@ -5,7 +5,7 @@ use raftq_api::{
     full::{FailureGroupView, FailuresResponse, Field},
 };
 
-use super::{decoded::Decoded, job_json::JobJson, legacy};
+use super::{decoded::Decoded, job_json::JobJson};
 use crate::{context::CliContext, error::CliError, parse::selector::join_ids};
 
 /// The fields of each group's example job that a terminal shows.
@@ -26,16 +26,10 @@ pub const EXAMPLE_FIELDS: &[Field] = &[
 
 pub type FailureReport = Decoded<FailuresResponse>;
 
-/// Fetches the failure groups. On a terminal, they include retrying jobs if the node can report those.
+/// Fetches the failure groups. On a terminal, they include retrying jobs.
 pub async fn fetch_groups(context: &CliContext, query: &FailuresQuery) -> Result<FailureReport, CliError> {
-    if context.output.is_terminal() {
-        let query = FailuresQuery { retrying: Some(true), ..query.clone() };
-        match context.request(ListFailures).query(&query).send_as().await {
-            Err(failure) if legacy::rejects_field(&failure, "retrying") => {}
-            response => return response.map_err(legacy::explain_missing_selector),
-        }
-    }
-    context.request(ListFailures).query(query).send_as().await.map_err(legacy::explain_missing_selector)
+    let retrying = context.output.is_terminal().then_some(true).or(query.retrying);
+    context.request(ListFailures).query(&FailuresQuery { retrying, ..query.clone() }).send_as().await
 }
 
 /// Fetches the example job of each group. Omits jobs that were deleted in the meantime.

@@ -1,13 +1,13 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    JobState, JobStatus, Suspension, WaitCause,
+    JobState, JobStatus, WaitCause,
     full::{AttemptRecord, BlockerRecord, JobRecord, OpRecord},
     last_line,
     spec::exec_args::output_files,
 };
 
-use super::{decoded::Decoded, legacy::sentences, states};
+use super::{decoded::Decoded, states};
 use crate::output::waits;
 
 const SIGKILL: i32 = 9;
@@ -25,12 +25,12 @@ impl JobJson {
         states::of_job(self)
     }
 
-    /// Returns the job that does this job's work by now, if it has continued. An older node knows only the next job.
+    /// Returns the job that does this job's work by now, if it has continued.
     pub fn continuation(&self) -> Option<raftq_api::JobId> {
         self.latest_continuation.or(self.continued_as)
     }
 
-    /// Returns an op's history with the number of each run. For older nodes, the oldest retained run is the first.
+    /// Returns an op's history with the number of each run. A stored attempt can lack its number.
     pub fn runs<'a>(&'a self, op: &'a OpRecord) -> impl Iterator<Item = (u32, &'a AttemptRecord)> {
         op.history.iter().scan(0, |number, record| {
             *number = record.run.unwrap_or(*number + 1);
@@ -55,7 +55,7 @@ impl JobJson {
     /// Returns the signal that terminated the command, if known.
     pub fn signal(&self) -> Option<u8> {
         let attempt = self.last_attempt().filter(|attempt| attempt.exit_code.is_none())?;
-        // Older workers do not report the signal of a command that they killed for using too much memory.
+        // A stored attempt can lack the signal of a command that was killed for using too much memory.
         let killed = (attempt.fail_reason.as_deref() == Some("ram")).then_some(SIGKILL);
         u8::try_from(attempt.terminating_signal().or(killed)?).ok()
     }
@@ -64,7 +64,7 @@ impl JobJson {
     /// invalid. Returns `None` if the text only reports the signal, which [`Self::signal`] returns.
     pub fn error(&self) -> Option<&str> {
         let attempt = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
-        last_line(attempt.error.as_deref()?).filter(|error| !sentences::is_signal_report(error))
+        last_line(attempt.error.as_deref()?).filter(|error| !is_signal_report(error))
     }
 
     /// Describes the location of the command's output if the output is redirected to files.
@@ -82,43 +82,23 @@ impl JobJson {
         (!written.is_empty()).then(|| format!("job {} writes {written}, on {host}", self.id()))
     }
 
-    /// Why the job is not running.
-    pub fn wait_reason(&self) -> Vec<&str> {
-        self.held_by.iter().map(String::as_str).collect()
-    }
-
     /// Describes why the job is not running, for people. Requires the field `wait_reasons`.
     pub fn wait_messages(&self) -> Vec<&str> {
-        if self.wait_reasons.is_empty() {
-            return self.wait_reason();
-        }
         self.wait_reasons.iter().map(|reason| reason.message.as_str()).collect()
     }
 
     /// Like [`Self::wait_messages`], with the deadlines of steps.
     pub fn timed_wait_messages(&self, format_time: impl Fn(u64) -> String) -> Vec<String> {
-        if self.wait_reasons.is_empty() {
-            return self.held_by.clone();
-        }
         self.wait_reasons.iter().map(|reason| waits::describe(reason, &format_time)).collect()
     }
 
     /// Returns the groups that the job waits for. Requires the field `wait_reasons`.
     pub fn awaited_groups(&self) -> Vec<&str> {
-        if self.wait_reasons.is_empty() {
-            return self.held_by.iter().filter_map(|reason| sentences::awaited_group(reason)).collect();
-        }
         let groups = self.wait_reasons.iter().filter_map(|reason| match &reason.cause {
             WaitCause::Group { group } => Some(group.as_str()),
             _ => None,
         });
         groups.collect()
-    }
-
-    /// Replaces the wait reasons with `reason`.
-    pub fn set_wait_reason(&mut self, reason: String) {
-        self.raw["held_by"] = vec![reason.clone()].into();
-        self.typed.held_by = vec![reason];
     }
 
     /// Sets the number of similar jobs that this job represents.
@@ -134,10 +114,9 @@ pub fn buried_blockers(blockers: &[BlockerRecord]) -> impl Iterator<Item = u64> 
     blockers.iter().filter(is_buried).map(|blocker| blocker.id.0)
 }
 
-/// Returns why a buried job is suspended. Requires the fields `status` and `suspended`.
-pub fn suspension(job: &JobRecord) -> Option<Suspension> {
-    let from_sentence = || sentences::suspension(job.held_by.first().map_or("", String::as_str));
-    job.known_suspension().or_else(|| (job.status == JobStatus::Buried).then(from_sentence))
+/// Returns whether an attempt's error text only repeats the signal.
+pub fn is_signal_report(text: &str) -> bool {
+    text.contains("ended by signal ")
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub async fn check(context: &CliContext, kind: NameKind, name: &str) -> Result<b
     match Box::pin(describe_absence(context, kind, name)).await {
         Ok(None) => Ok(true),
         Ok(Some(message)) => context.warn_or_fail(not_found(message)).map(|()| false),
-        // An older node or a narrow token may reject the lookup, and still accept the command.
+        // A narrow token may reject the lookup, and still accept the command.
         Err(failure) if failure.rejection().is_some() && !context.is_strict() => Ok(true),
         Err(failure) => Err(failure),
     }

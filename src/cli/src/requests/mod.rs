@@ -10,7 +10,6 @@ pub mod job_json;
 #[cfg(feature = "server")]
 pub mod join_record;
 pub mod join_ticket;
-pub mod legacy;
 pub mod list_entry;
 pub mod lookup;
 pub mod node_statuses;

@@ -4,12 +4,11 @@ use std::{collections::BTreeSet, time::Duration};
 
 use raftq_api::{ClusterStatus, MemberView, endpoints::ShowCluster};
 use raftq_client::ClientError;
-use raftq_common::clock::Clock;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::decoded::Decoded;
-use crate::{context::CliContext, error::CliError, output::tls_status};
+use crate::{context::CliContext, error::CliError};
 
 const RELAY_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -60,8 +59,6 @@ pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliE
     let mut remarks: Vec<String> = nodes.iter().filter_map(|node| node_warning(node, &status)).collect();
     let setup: BTreeSet<String> = received(&nodes).flat_map(|node| node.remarks.iter().cloned()).collect();
     remarks.extend(setup);
-    let now = Clock::system().wall_ms();
-    remarks.extend(received(&nodes).flat_map(|node| tls_status::tls_warnings(&node.typed, now)));
 
     let notes = received(&nodes).flat_map(|node| &node.notes).map(|note| note.message.clone()).collect();
     Ok(NodeStatuses { status, raw, remarks, notes, queried_nodes: nodes.iter().map(queried_node_json).collect() })

@@ -9,10 +9,8 @@ use raftq_api::{
     endpoints::{Endpoint, ReadStderr, ReadStdout},
 };
 use raftq_client::{Answer, Call, path_with_query};
-use raftq_types::error_code::ErrorCode;
 use regex::bytes::Regex;
 
-use super::legacy::rejects_field;
 use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of bytes per request.
@@ -79,8 +77,6 @@ pub enum StreamChunk {
     Bytes { begins: u64, bytes: Bytes, total: Option<u64>, attempt_ref: Option<AttemptRef>, absent: Option<String> },
     /// The range is currently empty. `next` is the offset of the first stored byte after the range.
     Empty { attempt_ref: Option<AttemptRef>, next: Option<u64>, absent: Option<String> },
-    /// The cluster's version does not store full output.
-    Unsupported,
 }
 
 impl StreamChunk {
@@ -88,7 +84,6 @@ impl StreamChunk {
     pub fn attempt(&self) -> Option<AttemptRef> {
         match self {
             Self::Bytes { attempt_ref, .. } | Self::Empty { attempt_ref, .. } => *attempt_ref,
-            Self::Unsupported => None,
         }
     }
 
@@ -102,7 +97,7 @@ impl StreamChunk {
                 Some(Self::Bytes { begins: start as u64, bytes: bytes.slice(start..), total, attempt_ref, absent })
             }
             Self::Bytes { .. } => None,
-            Self::Empty { .. } | Self::Unsupported => Some(self),
+            Self::Empty { .. } => Some(self),
         }
     }
 }
@@ -118,10 +113,7 @@ impl OutputStream {
 
     async fn fetch(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
         if self.attempt_ref.lease.is_some() {
-            let outcome = self.send_request(context, [("lease", self.attempt_ref.lease)], range).await;
-            if !outcome.as_ref().is_err_and(|failure| rejects_field(failure, "lease")) {
-                return outcome;
-            }
+            return self.send_request(context, [("lease", self.attempt_ref.lease)], range).await;
         }
         self.send_request(context, [("op", self.attempt_ref.op), ("attempt", self.attempt_ref.number)], range).await
     }
@@ -145,15 +137,12 @@ impl OutputStream {
             ByteRange::Last(count) => format!("bytes=-{count}"),
         };
 
-        let call = context
-            .apply_consistency(Call::read(path, context.deadline_between_polls()).with_range(range).of_new_versions());
+        let call = context.apply_consistency(Call::read(path, context.deadline_between_polls()).with_range(range));
         match context.client.call(call).await.map_err(CliError::from) {
             Ok(response) => Ok(chunk_from_response(response)),
             Err(failure) => match failure.rejection() {
-                Some(error) if rejects_field(&failure, "range") => Ok(chunk_from_error(error)),
-                // `not_found` without details means that the node does not have this route.
-                Some(error) if error.code == ErrorCode::NotFound && error.details.is_empty() => {
-                    Ok(StreamChunk::Unsupported)
+                Some(error) if error.details.get("field").is_some_and(|field| field == "range") => {
+                    Ok(chunk_from_error(error))
                 }
                 _ => Err(failure),
             },
@@ -179,7 +168,6 @@ pub async fn find_last_lines(
         let (start, bytes, attempt_ref) = match stream.read(context, range).await? {
             StreamChunk::Bytes { begins, bytes, attempt_ref, .. } => (begins, bytes, attempt_ref),
             StreamChunk::Empty { attempt_ref, .. } => return Ok((scanned_from.unwrap_or(0), attempt.or(attempt_ref))),
-            StreamChunk::Unsupported => return Ok((scanned_from.unwrap_or(0), attempt)),
         };
 
         // Lines before a gap cannot be counted.
@@ -232,7 +220,7 @@ pub async fn find_last_matches(
                 }
             }
             StreamChunk::Empty { attempt_ref, .. } => return Ok((matches.start_offset(), attempt.or(attempt_ref))),
-            StreamChunk::Bytes { .. } | StreamChunk::Unsupported => return Ok((matches.start_offset(), attempt)),
+            StreamChunk::Bytes { .. } => return Ok((matches.start_offset(), attempt)),
         }
     }
 }

@@ -13,7 +13,6 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::legacy;
 use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of jobs per page and of IDs per request (docs/reference/http-api.md, Listings).
@@ -46,8 +45,7 @@ impl CliContext {
             let extra_time = if request.dry_run { DRY_RUN_TIME } else { Duration::ZERO };
             let call = self.request(ChangeJobs).body(&request).map_call(|call| call.waiting(extra_time));
 
-            let response = call.send_as().await;
-            let response: BulkAnswer = response.map_err(legacy::explain_missing_selector)?;
+            let response: BulkAnswer = call.send_as().await?;
             let next = response.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
             Ok::<_, CliError>(Some((response, next)))
         })

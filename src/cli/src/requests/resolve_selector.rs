@@ -9,8 +9,12 @@ use raftq_api::{
     full::{Field, JobRecord},
 };
 
-use super::{legacy, pagination::PAGE_MAX, skipped_jobs};
-use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};
+use super::{pagination::PAGE_MAX, skipped_jobs};
+use crate::{
+    context::CliContext,
+    error::CliError,
+    parse::selector::{Members, SelectorArgs},
+};
 
 /// Reads `fields` of the selected jobs.
 pub async fn read_jobs(
@@ -49,10 +53,17 @@ pub async fn resolve_for(
     if !selection.is_by_property() {
         return Ok(selection.ids.iter().flat_map(|ids| ids.iter()).collect());
     }
-    match select_in_cluster(context, selection, purpose).await? {
-        Some(ids) => Ok(ids),
-        None => resolve_by_listing(context, selection, purpose).await,
+    if selection.ids.is_empty() {
+        return select_in_cluster(context, selection, purpose).await;
     }
+
+    // The cluster's selection takes no IDs. With IDs, no default restricts the states.
+    let members = match purpose {
+        SelectPurpose::Show | SelectPurpose::Wait | SelectPurpose::StrictWait => selection.members,
+        SelectPurpose::Logs => selection.with_members(Members::Current).members,
+        SelectPurpose::Rerun => selection.with_members(Members::Batch).members.or(Some(Members::Current)),
+    };
+    resolve_ids(context, &SelectorArgs { members, ..selection.clone() }).await
 }
 
 /// Like [`resolve_for`], but tells the user if no job matches.
@@ -68,17 +79,12 @@ pub async fn resolve_for_printing(
     Ok(ids)
 }
 
-/// Returns the sorted jobs that the cluster selects, and reports those that it skips. Returns `None` if the selection
-/// has IDs, which the cluster need not select, or if the node is too old.
+/// Returns the sorted jobs that the cluster selects, and reports those that it skips. Ignores the IDs.
 pub async fn select_in_cluster(
     context: &CliContext,
     selection: &SelectorArgs,
     purpose: SelectPurpose,
-) -> Result<Option<Vec<u64>>, CliError> {
-    if !selection.ids.is_empty() {
-        return Ok(None);
-    }
-
+) -> Result<Vec<u64>, CliError> {
     let JobListQuery {
         state, status, queue, group, name, tenant, index, worker, unique, words, filter, archived, ..
     } = selection.properties();
@@ -102,10 +108,7 @@ pub async fn select_in_cluster(
     let mut ids = BTreeSet::new();
     let mut skipped = SkippedJobs::default();
     loop {
-        let page = match context.request(SelectJobs).query(&query).send().await {
-            Err(failure) if legacy::is_missing_route(&failure) => return Ok(None),
-            page => page?,
-        };
+        let page = context.request(SelectJobs).query(&query).send().await?;
         ids.extend(page.ids.iter().map(|id| id.0));
         skipped.add(page.skipped);
 
@@ -117,14 +120,5 @@ pub async fn select_in_cluster(
 
     let verb = if purpose == SelectPurpose::Rerun { "rerun" } else { "check" };
     skipped_jobs::describe(skipped, verb).iter().for_each(|note| context.output.note(note));
-    Ok(Some(ids.into_iter().collect()))
-}
-
-/// Resolves a selection for which [`select_in_cluster`] has no answer.
-pub async fn resolve_by_listing(
-    context: &CliContext,
-    selection: &SelectorArgs,
-    purpose: SelectPurpose,
-) -> Result<Vec<u64>, CliError> {
-    resolve_ids(context, &legacy::selection::with_defaults(context, selection, purpose).await?).await
+    Ok(ids.into_iter().collect())
 }

@@ -1,4 +1,4 @@
-//! Reads the states that the cluster reports. `legacy::states` covers nodes that report only API statuses.
+//! Reads the states that the cluster reports.
 
 use std::collections::BTreeMap;
 
@@ -6,8 +6,6 @@ use raftq_api::{
     GroupCountsView, GroupView, JobState, JobStatus, MaybeKnown, QueueView,
     full::{JobRecord, StatsResponse},
 };
-
-use super::legacy;
 
 /// The order of counts in a summary. Failures come first, so that truncation cannot hide them.
 pub const FAILURES_FIRST: [JobState; 8] = [
@@ -31,15 +29,15 @@ impl Counts {
     }
 
     pub fn of_queue(queue: &QueueView) -> Self {
-        Self::reported(&queue.states).unwrap_or_else(|| legacy::states::queue_counts(queue))
+        Self::reported(&queue.states)
     }
 
     pub fn of_cluster(stats: &StatsResponse) -> Self {
-        Self::reported(&stats.states).unwrap_or_else(|| legacy::states::cluster_counts(stats))
+        Self::reported(&stats.states)
     }
 
     pub fn of_group(group: &GroupView) -> Self {
-        Self::reported(&group.states).unwrap_or_else(|| Self::of_members(&group.counts))
+        Self::reported(&group.states)
     }
 
     /// These counts include scheduled and retrying members in `waiting`.
@@ -55,9 +53,8 @@ impl Counts {
         })
     }
 
-    /// Returns `None` for an older node, which sends no counts by state.
-    fn reported(counts: &BTreeMap<String, u64>) -> Option<Self> {
-        (!counts.is_empty()).then(|| Self::from_fn(|state| counts.get(state.name()).copied().unwrap_or(0)))
+    fn reported(counts: &BTreeMap<String, u64>) -> Self {
+        Self::from_fn(|state| counts.get(state.name()).copied().unwrap_or(0))
     }
 
     pub fn get(&self, state: JobState) -> u64 {
@@ -73,7 +70,7 @@ impl Counts {
 
 /// Returns the job's state, or `None` if only a later release knows it. Requires the field `state`.
 pub fn of_job(job: &JobRecord) -> Option<JobState> {
-    job.state.as_ref().and_then(MaybeKnown::known).or_else(|| legacy::states::of_job(job))
+    job.state.as_ref().and_then(MaybeKnown::known)
 }
 
 /// Returns the states that a job with this API status can be in, starting with the most common one.

@@ -1,7 +1,6 @@
 //! Finds the token for a command. No flag accepts a token, because `ps` shows flags to all local users.
 
 use std::{
-    collections::BTreeMap,
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
@@ -15,9 +14,6 @@ use raftq_types::error_code::ErrorCode;
 use crate::{GlobalArgs, error::CliError};
 
 const VARIABLE: &str = "RAFTQ_TOKEN";
-/// The errors that mean that this user has no `credentials.toml`.
-const ABSENT: [io::ErrorKind; 3] =
-    [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 
 /// The token of a command, from the first of: `--token-file` or RAFTQ_TOKEN_FILE, RAFTQ_TOKEN, `raftq login`.
 pub fn find(global_args: &GlobalArgs) -> Result<Option<Secret>, CliError> {
@@ -29,18 +25,15 @@ pub fn is_specified(global_args: &GlobalArgs) -> bool {
     global_args.token_file.is_some() || std::env::var_os(VARIABLE).is_some()
 }
 
-/// Returns whether `credentials.toml` has a token for one of the servers.
-pub fn has_legacy_token(servers: &[String]) -> bool {
-    let stored = store_path().and_then(|path| read(&path).ok()).unwrap_or_default();
-    servers.iter().any(|server| stored.contains_key(server_key(server)))
-}
-
 /// Adds the token's source to an authentication error, because a stale variable is the usual cause.
 pub fn add_source_hint(failure: CliError, global_args: &GlobalArgs) -> CliError {
     match failure {
         CliError::Client(ClientError::Refused(error)) if error.code == ErrorCode::Unauthorized => {
             let source = find_with_source(global_args).ok().flatten().map(|(_, source)| source);
-            let hint = source.map(|source| format!(" (the token is from {source})")).unwrap_or_default();
+            let hint = source
+                .map(|source| format!(" (the token is from {source})"))
+                .or_else(unread_file_hint)
+                .unwrap_or_default();
             CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &hint, ..error }))
         }
         failure => failure,
@@ -55,10 +48,7 @@ fn find_with_source(global_args: &GlobalArgs) -> Result<Option<(Secret, String)>
     if let Some(text) = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty()) {
         return parse(&text, VARIABLE.to_owned()).map(Some);
     }
-    let Some(path) = store_path() else { return Ok(None) };
-    let stored = read(&path)?;
-    let found = global_args.server.iter().find_map(|server| stored.get(server_key(server)));
-    found.map(|text| parse(text, path.display().to_string())).transpose()
+    Ok(None)
 }
 
 /// Returns a warning if other local users can read the token file.
@@ -88,15 +78,10 @@ fn read_error(path: &Path, error: &io::Error) -> CliError {
     CliError::usage(format!("cannot read a token from {}: {error}", path.display()))
 }
 
-/// Strips the scheme from a server address, because the token is the same with and without TLS.
-fn server_key(server: &str) -> &str {
-    let server = server.trim();
-    server.strip_prefix("https://").or(server.strip_prefix("http://")).unwrap_or(server).trim_end_matches('/')
-}
-
-/// `raftq login` wrote this file up to 0.13.0. It maps addresses to tokens.
-fn store_path() -> Option<PathBuf> {
-    Some(config_directory()?.join("credentials.toml"))
+/// Explains why the token that `raftq login` stored up to 0.13.0 is not sent.
+fn unread_file_hint() -> Option<String> {
+    let path = config_directory()?.join("credentials.toml");
+    path.exists().then(|| format!(" (raftq does not read {}; pass its token to `raftq login`)", path.display()))
 }
 
 /// The directory for this user's raftq settings.
@@ -104,17 +89,6 @@ pub fn config_directory() -> Option<PathBuf> {
     let named = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let config = named.or_else(|| Some(std::env::home_dir()?.join(".config")))?;
     Some(config.join("raftq"))
-}
-
-fn read(path: &Path) -> Result<BTreeMap<String, String>, CliError> {
-    match small_file::read_to_string(path) {
-        Ok(text) => toml::from_str(&text).map_err(|error| {
-            CliError::usage(format!("invalid credentials file {}: {}", path.display(), error.message()))
-        }),
-        // A service often inherits another user's home directory, which the service cannot access.
-        Err(error) if ABSENT.contains(&error.kind()) => Ok(BTreeMap::new()),
-        Err(error) => Err(read_error(path, &error)),
-    }
 }
 
 #[cfg(test)]
@@ -135,13 +109,6 @@ mod tests {
                 fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
             }
             assert_eq!(is_world_readable(&file), expected, "{of_directory:o} {of_file:o}");
-        }
-    }
-
-    #[test]
-    fn token_lookup_ignores_address_scheme() {
-        for server in ["n1:7401", " n1:7401 ", "https://n1:7401", "http://n1:7401/"] {
-            assert_eq!(server_key(server), "n1:7401");
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use raftq_api::{WorkerType, full::WorkerView};
 
-/// Returns whether the worker is a node's pool. Older nodes do not send the type, and identify a pool by its kind.
+/// Returns whether the worker is a node's pool.
 pub fn is_pool(worker: &WorkerView) -> bool {
-    worker.worker_type.map_or_else(|| worker.kind.as_deref() == Some("pool"), |found| found == WorkerType::Pool)
+    worker.worker_type == Some(WorkerType::Pool)
 }

@@ -30,15 +30,11 @@ pub struct ConflictArgs {
     debounce: Option<Duration>,
 }
 
-/// The aliases are the API's spellings.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum PolicyArg {
     Keep,
-    #[value(alias = "retry_failed")]
     RetryFailed,
-    #[value(alias = "skip_succeeded")]
     SkipSucceeded,
-    #[value(alias = "add_if_failed")]
     AddIfFailed,
     Replace,
 }

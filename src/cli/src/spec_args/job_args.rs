@@ -10,10 +10,7 @@ use super::{
     row_requests::{PerRow, per_row},
     values::{TimeEstimate, parse_assignment, parse_backoff, parse_depends, parse_json},
 };
-use crate::parse::{
-    resources,
-    units::{self, Size},
-};
+use crate::parse::{resources, units};
 
 // The aliases are the equivalent Slurm flags.
 #[derive(Debug, Default, clap::Args)]
@@ -116,8 +113,8 @@ pub struct JobArgs {
     #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = units::parse_duration)]
     pub(super) grace: Option<Duration>,
     /// Kill the command if it uses more memory than this [default: unlimited]
-    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_size))]
-    pub(super) ram_limit: Option<PerRow<Size>>,
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_megabytes))]
+    pub(super) ram_limit: Option<PerRow<u64>>,
 
     /// Priority in the queue, where lower numbers run first. An integer, or very-high (-20), high (-10), normal (0),
     /// low (10) or very-low (20) [default: 0]
@@ -223,11 +220,11 @@ pub struct JobArgs {
     #[arg(value_parser = per_row(resources::parse_request))]
     pub(super) resource: Vec<PerRow<(String, Amount)>>,
     /// Memory to reserve. To enforce a maximum, use --ram-limit [default: 0]
-    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_size))]
-    pub(super) ram: Option<PerRow<Size>>,
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_megabytes))]
+    pub(super) ram: Option<PerRow<u64>>,
     /// Disk space to reserve [default: 0]
-    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_size))]
-    pub(super) disk: Option<PerRow<Size>>,
+    #[arg(help_heading = "Resources", long, value_name = "SIZE", value_parser = per_row(units::parse_megabytes))]
+    pub(super) disk: Option<PerRow<u64>>,
     /// Estimated run time, used only for scheduling. To enforce a maximum, use --time-limit [default: none]
     #[arg(help_heading = "Resources", long, value_name = "TIME", value_parser = per_row(TimeEstimate::parse))]
     pub(super) time: Option<PerRow<TimeEstimate>>,
@@ -243,19 +240,14 @@ pub struct JobArgs {
 /// The discriminants are the API's values.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(super) enum NeedsOverrideArg {
-    #[value(alias = "0")]
     Learned = 0,
-    #[value(alias = "1")]
     Larger = 1,
-    #[value(alias = "2")]
     Requested = 2,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum OnFailureArg {
-    #[value(alias = "bury")]
     Keep,
-    #[value(alias = "error")]
     Finish,
 }
 

@@ -200,14 +200,8 @@ impl JobArgs {
             fixed(self.time.as_ref()).filter(|_| self.time_limit.is_none()).and_then(TimeEstimate::slurm_warning),
             (self.max_fails.is_some() && has_retries).then(|| MAX_FAILS_WARNING.to_owned()),
         ];
-        let sizes = [
-            ("--ram", fixed(self.ram.as_ref())),
-            ("--disk", fixed(self.disk.as_ref())),
-            ("--ram-limit", fixed(self.ram_limit.as_ref())),
-        ];
 
         let mut hints: Vec<String> = hints.into_iter().flatten().collect();
-        hints.extend(sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)));
         hints.extend(self.script().iter().flat_map(Script::warnings));
         hints.extend(self.env_file.iter().flat_map(|file| env_file::warnings(file, cwd)));
         hints
@@ -242,7 +236,7 @@ impl JobArgs {
             stdout_file: self.stdout.clone(),
             stderr_file: self.stderr.clone(),
             timeout_s: fixed(self.time_limit.as_ref()).map(seconds),
-            max_ram_mb: fixed(self.ram_limit.as_ref()).map(|size| size.megabytes),
+            max_ram_mb: fixed(self.ram_limit.as_ref()),
             ..Spec::default()
         }
     }
@@ -308,8 +302,8 @@ impl JobArgs {
         let named = self.cores.is_some() || self.ram.is_some() || self.disk.is_some() || self.time.is_some();
         named.then(|| NeedsSpec {
             cores: fixed(self.cores.as_ref()).unwrap_or_default(),
-            ram_mb: fixed(self.ram.as_ref()).map_or(0, |size| size.megabytes),
-            disk_mb: fixed(self.disk.as_ref()).map_or(0, |size| size.megabytes),
+            ram_mb: fixed(self.ram.as_ref()).unwrap_or(0),
+            disk_mb: fixed(self.disk.as_ref()).unwrap_or(0),
             time_s: fixed(self.time.as_ref()).map_or(0, TimeEstimate::whole_seconds),
         })
     }

@@ -48,8 +48,8 @@ impl JobArgs {
     fn needs_patch(&self) -> Map<String, Value> {
         let needs = [
             ("cores", fixed(self.cores.as_ref()).map(|cores| json!(cores))),
-            ("ram_mb", fixed(self.ram.as_ref()).map(|size| size.megabytes.into())),
-            ("disk_mb", fixed(self.disk.as_ref()).map(|size| size.megabytes.into())),
+            ("ram_mb", fixed(self.ram.as_ref()).map(Into::into)),
+            ("disk_mb", fixed(self.disk.as_ref()).map(Into::into)),
             ("time_s", fixed(self.time.as_ref()).map(|time| time.whole_seconds().into())),
         ];
         needs.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect()

@@ -10,10 +10,7 @@ use super::{
     JobArgs,
     values::{TimeEstimate, seconds},
 };
-use crate::parse::{
-    resources,
-    units::{self, Size},
-};
+use crate::parse::{resources, units};
 
 /// The value of a flag that accepts placeholders.
 #[derive(Clone, Debug)]
@@ -34,11 +31,11 @@ pub struct RowRequest {
 /// The value of a [`RowRequest`] for one job.
 pub enum Request {
     Cores(Cores),
-    Ram(Size),
-    Disk(Size),
+    Ram(u64),
+    Disk(u64),
     Time(TimeEstimate),
     TimeLimit(Duration),
-    RamLimit(Size),
+    RamLimit(u64),
     Resource(String, Amount),
 }
 
@@ -69,10 +66,12 @@ impl JobArgs {
             self.cores
                 .as_ref()
                 .and_then(|flag| flag.request("--cores", |text| units::parse_cores(text).map(Request::Cores))),
-            self.ram.as_ref().and_then(|flag| flag.request("--ram", |text| units::parse_size(text).map(Request::Ram))),
+            self.ram
+                .as_ref()
+                .and_then(|flag| flag.request("--ram", |text| units::parse_megabytes(text).map(Request::Ram))),
             self.disk
                 .as_ref()
-                .and_then(|flag| flag.request("--disk", |text| units::parse_size(text).map(Request::Disk))),
+                .and_then(|flag| flag.request("--disk", |text| units::parse_megabytes(text).map(Request::Disk))),
             self.time
                 .as_ref()
                 .and_then(|flag| flag.request("--time", |text| TimeEstimate::parse(text).map(Request::Time))),
@@ -96,11 +95,11 @@ impl Request {
     pub fn apply(self, spec: &mut Spec) {
         match self {
             Self::Cores(cores) => spec.needs.get_or_insert_default().cores = cores,
-            Self::Ram(size) => spec.needs.get_or_insert_default().ram_mb = size.megabytes,
-            Self::Disk(size) => spec.needs.get_or_insert_default().disk_mb = size.megabytes,
+            Self::Ram(megabytes) => spec.needs.get_or_insert_default().ram_mb = megabytes,
+            Self::Disk(megabytes) => spec.needs.get_or_insert_default().disk_mb = megabytes,
             Self::Time(time) => spec.needs.get_or_insert_default().time_s = time.whole_seconds(),
             Self::TimeLimit(limit) => spec.timeout_s = Some(seconds(limit)),
-            Self::RamLimit(size) => spec.max_ram_mb = Some(size.megabytes),
+            Self::RamLimit(megabytes) => spec.max_ram_mb = Some(megabytes),
             Self::Resource(name, amount) => {
                 if amount.milli > 0 {
                     spec.resources.insert(name.into(), amount);
@@ -113,11 +112,11 @@ impl Request {
     pub fn into_field(self) -> (String, Value) {
         let (path, value) = match self {
             Self::Cores(cores) => ("needs.cores", json!(cores)),
-            Self::Ram(size) => ("needs.ram_mb", size.megabytes.into()),
-            Self::Disk(size) => ("needs.disk_mb", size.megabytes.into()),
+            Self::Ram(megabytes) => ("needs.ram_mb", megabytes.into()),
+            Self::Disk(megabytes) => ("needs.disk_mb", megabytes.into()),
             Self::Time(time) => ("needs.time_s", time.whole_seconds().into()),
             Self::TimeLimit(limit) => ("timeout_s", seconds(limit).into()),
-            Self::RamLimit(size) => ("max_ram_mb", size.megabytes.into()),
+            Self::RamLimit(megabytes) => ("max_ram_mb", megabytes.into()),
             Self::Resource(name, amount) => {
                 return (format!("resources.{name}"), json!((amount.milli > 0).then_some(amount)));
             }
@@ -131,7 +130,7 @@ fn parse_time_limit(text: &str) -> Result<Request, String> {
 }
 
 fn parse_ram_limit(text: &str) -> Result<Request, String> {
-    units::parse_size(text).map(Request::RamLimit)
+    units::parse_megabytes(text).map(Request::RamLimit)
 }
 
 fn parse_gpus(text: &str) -> Result<Request, String> {

@@ -64,7 +64,7 @@ fn labels_and_times_convert_to_api_units() {
         r#"{"argv":["a"],"cwd":"/","env_file":"secrets.env","run_as":"etl"}"#,
     );
     check(
-        "-p -5 -r 2 --backoff 1s..1m --no-retry-after 1h --on-failure error --lease 30 --no-rerun-on-loss --sleep 1",
+        "-p -5 -r 2 --backoff 1s..1m --no-retry-after 1h --on-failure finish --lease 30 --no-rerun-on-loss --sleep 1",
         r#"{"priority":-5,"lease_ms":30000,"on_failure":"error","rerun_on_loss":false,"retries":2,"backoff":{"base_ms":1000,"cap_ms":60000},"no_retry_after_ms":3600000,"sleep":1}"#,
     );
     check("-d 41:success -d 42 --sleep 1", r#"{"depends":[[41,["success"]],[42,[]]],"sleep":1}"#);
@@ -138,11 +138,9 @@ fn ordinary_spellings_reach_the_spec_in_api_units() {
 
 #[test]
 fn misleading_flags_warn() {
-    for (line, expected) in [
-        ("--ram 512B", Some("512 MB")),
-        ("--max-fails 3 --retries 1", Some("after its last retry")),
-        ("--ram 512MB --max-fails 3 --retries 0", None),
-    ] {
+    for (line, expected) in
+        [("--max-fails 3 --retries 1", Some("after its last retry")), ("--ram 512MB --max-fails 3 --retries 0", None)]
+    {
         let words = ["submit", "--shell", "true"].into_iter().chain(line.split(' '));
         let warnings = TestCli::parse_from(words).spec.warnings().concat();
         assert!(expected.map_or(warnings.is_empty(), |part| warnings.contains(part)), "{line}: {warnings}");

@@ -118,7 +118,7 @@ pub fn parse_backoff(text: &str) -> Result<Backoff, String> {
     Ok(Backoff { base_ms, cap_ms })
 }
 
-/// Rewrites `smtp:100/min` as `smtp:100/m`, because older nodes know only the short units. Leaves other text
+/// Rewrites `smtp:100/min` as `smtp:100/m`, so that stored jobs have one spelling. Leaves other text
 /// to the cluster, which validates it.
 pub fn with_short_rate(limit: &str) -> String {
     let rated = limit.rsplit_once(':').and_then(|(name, rate)| Some((name, rate.parse::<Rate>().ok()?)));

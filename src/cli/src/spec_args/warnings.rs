@@ -155,13 +155,7 @@ impl References {
         }
 
         let query = LimitListQuery { names: Some(names.join(",")), ..LimitListQuery::default() };
-        let mut known = match context.request(ListLimits).query(&query).send().await {
-            Err(failure) if failure.rejection().is_some() => {
-                // An older node can only list all groups.
-                return Ok(limit_warnings(&names, &context.request(ListLimits).send().await?));
-            }
-            response => response?,
-        };
+        let mut known = context.request(ListLimits).query(&query).send().await?;
 
         if context.output.is_terminal() && !limit_warnings(&names, &known).is_empty() {
             let query = LimitListQuery { limit: Some(LIMITS_CHECKED_MAX), ..LimitListQuery::default() };
@@ -250,7 +244,7 @@ mod tests {
     fn groups_without_live_jobs_are_reported() {
         let groups = ["night", "nihgt"].map(|group| (group, FinalStatuses::default()));
         let job = |status: &str| -> JobJson {
-            sample(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }))
+            sample(json!({ "status": status, "wait_reasons": [{ "code": "group", "group": "night", "message": "" }] }))
         };
         assert_eq!(
             group_warnings(&job("blocked"), &groups),

@@ -1,4 +1,4 @@
-//! Tests that command lines written for a released version still work.
+//! Tests that command lines written for the latest release still work.
 //!
 //! `tests/fixtures/released/*/cli.txt` has a line for each command and flag, with facts such as the accepted values and the
 //! default. Each fact must still hold, and no flag can have become `required`. The facts are followed by example
@@ -14,14 +14,36 @@ use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use crate::{Cli, parse_words};
 
-const RELEASED: [&str; 7] = [
-    include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/a4ce49b/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/cc49442/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/44643c4/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/ed7d29d/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/0ba8ba4/cli.txt"),
-    include_str!("../../../../tests/fixtures/released/d97d3ad/cli.txt"),
+const RELEASED: &str = include_str!("../../../../tests/fixtures/released/c0f1c4f/cli.txt");
+/// The deliberate breaks: parts of the messages that the comparison would report. Each has an upgrade step in CHANGELOG.md.
+const BREAKS: &[&str] = &[
+    "raftq kick ",
+    "raftq requeue ",
+    "raftq bury ",
+    "raftq priority ",
+    "raftq autoarchive ",
+    " --status is gone",
+    " --forget is gone",
+    " --batch is gone",
+    "raftq policy --bury-impossible is gone",
+    "raftq policy --on-failure is gone",
+    "raftq groups --reset is gone",
+    "raftq groups --new-batch is gone",
+    "raftq workers --force is gone",
+    " list --force is gone",
+    " ls --force is gone",
+    "raftq limit: ",
+    "raftq limit --",
+    "raftq limits: ",
+    "raftq limits --",
+    "--on-failure: no longer `value bury`",
+    "--on-failure: no longer `value error`",
+    "--needs-override: no longer `value 0`",
+    "--needs-override: no longer `value 1`",
+    "--needs-override: no longer `value 2`",
+    "--on-conflict: no longer `value retry_failed`",
+    "--on-conflict: no longer `value skip_succeeded`",
+    "--on-conflict: no longer `value add_if_failed`",
 ];
 const REQUIRED: &str = "required";
 
@@ -92,7 +114,7 @@ fn print_cli_surface() {
 fn released_flags_keep_their_meaning() {
     let current = cli_surface();
     let mut broken = Vec::new();
-    for line in RELEASED.iter().flat_map(|release| release.lines()).filter(|line| !line.starts_with('$')) {
+    for line in RELEASED.lines().filter(|line| !line.starts_with('$')) {
         let (name, released) = line.split_once(':').expect("a name and its facts");
         let released: BTreeSet<String> =
             released.trim().split("; ").filter(|fact| !fact.is_empty()).map(str::to_owned).collect();
@@ -112,30 +134,28 @@ fn released_flags_keep_their_meaning() {
         }
     }
 
+    for expected in BREAKS {
+        assert!(broken.iter().any(|found| found.contains(expected)), "`{expected}` is no break");
+    }
+    broken.retain(|found| !BREAKS.iter().any(|expected| found.contains(expected)));
     assert!(broken.is_empty(), "a released command line means something else:\n{}", broken.join("\n"));
 }
 
 #[test]
 fn parse_released_command_lines_succeeds() {
-    for release in RELEASED {
-        let lines: Vec<&str> = release
-            .lines()
-            .filter_map(|line| line.strip_prefix("$ "))
-            .filter(|line| line.starts_with("raftq "))
-            .collect();
-        assert!(!lines.is_empty(), "a release has command lines");
-        for line in lines {
-            let words: Vec<OsString> = super::words(line).into_iter().map(OsString::from).collect();
-            parse_words(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
-        }
+    let lines: Vec<&str> =
+        RELEASED.lines().filter_map(|line| line.strip_prefix("$ ")).filter(|line| line.starts_with("raftq ")).collect();
+    assert!(!lines.is_empty(), "a release has command lines");
+    for line in lines {
+        let words: Vec<OsString> = super::words(line).into_iter().map(OsString::from).collect();
+        parse_words(&words).unwrap_or_else(|error| panic!("{line}: {error}"));
     }
 }
 
 /// In `raftq submit ./report --human`, a flag that the last release lacked belongs to the job's command.
 #[test]
 fn parse_new_flag_after_job_command_leaves_it_to_the_command() {
-    let latest = RELEASED[RELEASED.len() - 1];
-    for name in cli_surface().keys().filter(|name| !latest.contains(&format!("{name}:"))) {
+    for name in cli_surface().keys().filter(|name| !RELEASED.contains(&format!("{name}:"))) {
         let Some(flag) = name.strip_prefix("raftq submit --").or_else(|| name.strip_prefix("raftq --")) else {
             continue;
         };

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::Cli;
 
-const OLD_SPELLINGS: &str = "old-spellings.md";
+const ALIASES_PAGE: &str = "cli-conventions.md";
 
 /// Returns the commands that the help shows.
 fn visible_commands(command: &Command) -> Vec<&Command> {
@@ -40,7 +40,8 @@ fn hidden_flags(command: &Command) -> Vec<String> {
     let mut hidden = Vec::new();
     for flag in command.get_arguments() {
         let Some(name) = flag.get_long() else { continue };
-        if flag.is_hide_set() {
+        // `edit` shares this flag with `submit`, and only rejects it.
+        if flag.is_hide_set() && name != "depends" {
             hidden.push(format!("--{name}"));
         }
         hidden.extend(flag.get_all_aliases().unwrap_or_default().iter().map(|alias| format!("--{alias}")));
@@ -52,10 +53,10 @@ fn hidden_flags(command: &Command) -> Vec<String> {
 }
 
 /// Returns whether the arguments of a call use a hidden command, flag or value.
-fn has_old_spelling(command: &Command, arguments: &str) -> bool {
+fn has_alias(command: &Command, arguments: &str) -> bool {
     let (verb, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
     if let Some(below) = command.find_subcommand(verb) {
-        return hidden_verbs(command).contains(&verb) || has_old_spelling(below, rest);
+        return hidden_verbs(command).contains(&verb) || has_alias(below, rest);
     }
 
     let padded = format!(" {arguments} ");
@@ -63,17 +64,19 @@ fn has_old_spelling(command: &Command, arguments: &str) -> bool {
     hidden_flags(command).iter().any(|flag| own.contains(&format!(" {flag} ")))
 }
 
-/// Returns the arguments of the calls in a text that use an old spelling.
-fn old_calls<'a>(tree: &Command, text: &'a str) -> Vec<&'a str> {
+/// Returns the arguments of the calls in a text that use an alias.
+fn calls_with_aliases<'a>(tree: &Command, text: &'a str) -> Vec<&'a str> {
     let calls = ["`raftq ", "$ raftq ", "  raftq ", "| raftq ", "(raftq "]
         .into_iter()
         .flat_map(|call| text.split(call).skip(1));
     let calls = calls.filter_map(|rest| rest.split(['`', '\n', '|', ')']).next());
-    calls.filter(|arguments| has_old_spelling(tree, arguments)).collect()
+    calls.filter(|arguments| has_alias(tree, arguments)).collect()
 }
 
-fn old_spellings_page() -> String {
-    pages().into_iter().find(|(path, _)| path.ends_with(OLD_SPELLINGS)).expect("the page exists").1
+/// Returns the manual's table of aliases with its introduction.
+fn aliases_section() -> String {
+    let (_, page) = pages().into_iter().find(|(path, _)| path.ends_with(ALIASES_PAGE)).expect("the page exists");
+    page.split("\n## ").find(|section| section.starts_with("Aliases")).expect("the section exists").to_owned()
 }
 
 #[test]
@@ -102,7 +105,7 @@ fn render_help_uses_one_name_per_concept() {
         assert_eq!(command.get_visible_aliases().next(), None, "{command}");
 
         for text in help_texts(command) {
-            assert!(old_calls(&tree, &text).is_empty(), "{command}: {text}");
+            assert!(calls_with_aliases(&tree, &text).is_empty(), "{command}: {text}");
 
             let lowercase = text.to_lowercase();
             let has = |word: &str| lowercase.split(|letter: char| !letter.is_alphabetic()).any(|found| found == word);
@@ -113,20 +116,18 @@ fn render_help_uses_one_name_per_concept() {
 }
 
 #[test]
-fn read_manual_only_one_page_has_old_spellings() {
+fn read_manual_commands_use_no_aliases() {
     let tree = Cli::command();
     let mut found = Vec::new();
     for (path, text) in pages() {
-        if !path.ends_with(OLD_SPELLINGS) && !path.ends_with("version-notes.md") {
-            found.extend(old_calls(&tree, &text).iter().map(|call| format!("{path}: raftq {call}")));
-        }
+        found.extend(calls_with_aliases(&tree, &text).iter().map(|call| format!("{path}: raftq {call}")));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }
 
 #[test]
 fn list_hidden_spellings_each_is_documented() {
-    let page = old_spellings_page();
+    let page = aliases_section();
     let first_column: String = page.lines().filter_map(|row| row.split('|').nth(1)).collect();
     let listed = first_column.replace('`', " ");
 
@@ -136,15 +137,16 @@ fn list_hidden_spellings_each_is_documented() {
         let unlisted = spellings.filter(|spelling| !listed.contains(&format!(" {spelling} ")));
         missing.extend(unlisted.map(|spelling| format!("{path} {spelling}")));
     }
-    assert!(missing.is_empty(), "{OLD_SPELLINGS} lacks {missing:#?}");
+    assert!(missing.is_empty(), "{ALIASES_PAGE} lacks {missing:#?}");
 }
 
 #[test]
 fn resolve_documented_spellings_select_the_same_command() {
-    let page = old_spellings_page();
-    let table =
-        page.split("\n## ").find(|section| section.starts_with("Exact equivalents")).expect("the section exists");
-    let rows: Vec<&str> = table.lines().filter(|row| row.starts_with("| `")).collect();
+    let table = aliases_section();
+    // These aliases are separate commands that set a flag or choose a default.
+    let is_own_command =
+        |row: &str| ["run", "tail", "kill", "list --failed"].iter().any(|name| row.starts_with(&format!("| `{name}")));
+    let rows: Vec<&str> = table.lines().filter(|row| row.starts_with("| `") && !is_own_command(row)).collect();
     assert!(rows.len() > 20, "{rows:?}");
 
     for row in rows {
@@ -153,17 +155,5 @@ fn resolve_documented_spellings_select_the_same_command() {
         for old in spellings {
             assert_eq!(resolved(old), current, "{old}");
         }
-    }
-}
-
-#[test]
-fn change_limit_group_named_like_a_verb_keeps_released_meaning() {
-    let tree = Cli::command();
-    let limit = tree.find_subcommand("limit").expect("limit exists");
-    for name in limit.get_subcommands().map(Command::get_name).chain(hidden_verbs(limit)).chain(["help", "limit"]) {
-        for change in ["2", "--rate 5/s", "2 --delay 1m", "--remove"] {
-            assert_eq!(resolved(&format!("limit {name} {change}")), resolved(&format!("limits {name} {change}")));
-        }
-        assert_eq!(resolved(&format!("limit --json show {name}")), resolved("limit show smtp").replace("smtp", name));
     }
 }

@@ -165,7 +165,8 @@ mod tests {
     #[test]
     fn jobs_with_same_blocker_are_reported_together() {
         let waiting_job = |id: u64, reasons: &[&str]| -> JobJson {
-            sample(json!({ "id": id, "status": "queued", "held_by": reasons }))
+            let reasons: Vec<_> = reasons.iter().map(|text| json!({ "code": "other", "message": text })).collect();
+            sample(json!({ "id": id, "status": "queued", "wait_reasons": reasons }))
         };
         let jobs = [
             waiting_job(3, &["no worker"]),

@@ -8,10 +8,7 @@ use crate::{
     error::ExitKind,
     output::{format, job_text, vocabulary},
     parse::units,
-    requests::{
-        job_json::{self, JobJson},
-        legacy::sentences,
-    },
+    requests::job_json::{self, JobJson},
 };
 
 /// Describes the job's outcome, including the cause if the command did not start.
@@ -49,7 +46,7 @@ fn describe_with_status(job: &JobJson, status: &str) -> String {
         failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
     let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
     let error = error.map(|error| format!(": {error}")).unwrap_or_default();
-    match job_json::suspension(job) {
+    match job.known_suspension() {
         Some(Suspension::OnHold) => format!("{subject} is on hold; see `raftq show {id}`, then `raftq unhold {id}`"),
         Some(Suspension::Unschedulable) => format!("{subject} is too large for every worker; see `raftq why {id}`"),
         Some(Suspension::Failed) => {
@@ -76,10 +73,10 @@ const ERROR_MAX: usize = 600;
 
 /// Describes the failure, the job's error line, and where to find the full output.
 pub fn describe_failure(job: &JobJson) -> String {
-    if job.error().is_some() || job_json::suspension(job).is_some_and(|cause| cause != Suspension::Failed) {
+    if job.error().is_some() || job.known_suspension().is_some_and(|cause| cause != Suspension::Failed) {
         return describe_outcome(job);
     }
-    let Some(last) = job.error_line.as_deref().map(str::trim).filter(|line| !sentences::is_signal_report(line)) else {
+    let Some(last) = job.error_line.as_deref().map(str::trim).filter(|line| !job_json::is_signal_report(line)) else {
         return describe_outcome(job);
     };
     let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();

@@ -27,7 +27,7 @@ use super::{
     state::ControllerState,
     status::{format_status, missing_gpus, workers_by_size},
 };
-use crate::{KINDS, older_nodes::rejects_field};
+use crate::KINDS;
 
 /// The user's settings for the dispatcher.
 #[derive(Clone, Debug)]
@@ -407,7 +407,7 @@ impl<'a> Autoscaler<'a> {
     /// Fetches the runnable jobs and our busy workers. If there are no jobs, waits up to `wait` for the first job.
     async fn demand(&self, wait: Duration) -> Result<DemandAnswer, ClientError> {
         let WorkerTemplate { queues, prefix, .. } = &self.system.launch;
-        let mut query = DemandQuery {
+        let query = DemandQuery {
             queues: Some(queues.join(",")),
             kinds: Some(KINDS.join(",")),
             workers: Some(prefix.clone()),
@@ -415,15 +415,8 @@ impl<'a> Autoscaler<'a> {
             exact: true,
             ..DemandQuery::default()
         };
-        loop {
-            let call = self.client.endpoint(ShowDemand).query(&query).waiting(wait);
-            match call.deadline(self.client.deadline() + wait).send().await {
-                Err(ClientError::Refused(error)) if query.exact && rejects_field(&error, "exact") => {
-                    query.exact = false;
-                }
-                response => return response,
-            }
-        }
+        let call = self.client.endpoint(ShowDemand).query(&query).waiting(wait);
+        call.deadline(self.client.deadline() + wait).send().await
     }
 
     /// Reports a message to the operator, suppressing consecutive duplicates.

@@ -37,7 +37,7 @@ struct JobGroup {
     needs: NeedsSpec,
     resources: ResourceRequests,
     jobs: u64,
-    /// The mean duration, which is exact even if an older node has rounded `needs`.
+    /// The mean duration.
     length_s: u64,
 }
 

@@ -194,6 +194,7 @@ pub fn checkpoint_to_bytes(json: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+
     use raftq_types::feature_level::FeatureLevel;
 
     use super::*;
@@ -219,7 +220,7 @@ mod tests {
             };
             let touch = touch(updates, 1);
             assert_eq!(touch.check(), Ok(()), "{chunk:?}");
-            assert_eq!(touch.check_checkpoint(FeatureLevel(2)), Ok(()), "{chunk:?}");
+            assert_eq!(touch.check_checkpoint(FeatureLevel(15)), Ok(()), "{chunk:?}");
 
             let output = CapturedOutput { text: chunk.repeat(100_000), total: 0 };
             let failure = AttemptReport {

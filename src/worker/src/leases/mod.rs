@@ -353,7 +353,7 @@ impl LeaseHolder {
                 }
                 report.facts.worker_expired = worker_expired;
                 report.facts.available_on_peer = is_on_peer;
-                // Below feature level 11, the log has no facts, and this flag has the same meaning.
+                // Another node can start the command.
                 if is_on_peer {
                     *retryable = Some(true);
                 }

@@ -15,7 +15,7 @@
 //! would then lose its progress because of an oversized checkpoint, or its entire log because of one oversized line.
 
 use raftq_types::{
-    command::{AttemptFacts, FinishReport, LeaseAction},
+    command::{FinishReport, LeaseAction},
     error_code::ErrorCode,
     limits,
     refusal::Refusal,
@@ -27,8 +27,6 @@ use crate::{
     protocol::failure_reason::FailureReason,
 };
 
-/// The API fields that hold a finish's facts. Releases before feature level 11 reject these fields.
-const FACT_FIELDS: [&str; 4] = ["process_started", "signal", "disk_full", "worker_expired"];
 /// All log lines that this module writes start with this.
 const NOTICE_PREFIX: &str = "raftq truncated or dropped ";
 
@@ -199,11 +197,6 @@ fn bury(rejection: &LeaseRejection) -> LeaseAction {
 
 /// Truncates or removes the rejected part. Returns false if the report does not have that part.
 fn truncate_report(report: &mut FinishReport, rejection: &LeaseRejection) -> bool {
-    let names_fact = rejection.field.is_some() && FACT_FIELDS.iter().any(|field| rejection.may_refer_to(field));
-    if names_fact && std::mem::take(&mut report.facts) != AttemptFacts::default() {
-        return true;
-    }
-
     let texts = [
         ("stdout", &mut report.stdout, limits::OUTPUT_BYTES_MAX),
         ("stderr", &mut report.stderr, limits::OUTPUT_BYTES_MAX),
@@ -341,14 +334,6 @@ mod tests {
             let reduced = call.without_rejected_part(&rejection("invalid", field));
             assert_eq!(parts(reduced.as_ref()), left, "{field:?}");
         }
-    }
-
-    #[test]
-    fn reject_unknown_fact_resends_the_rest_of_the_finish() {
-        let mut with_facts = success();
-        with_facts.action.report_mut().expect("a success has a report").facts.process_started = Some(true);
-        let retried = with_facts.without_rejected_part(&rejection("invalid", Some("items[0].process_started")));
-        assert_eq!(retried, Some(success()));
     }
 
     #[test]

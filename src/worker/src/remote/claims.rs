@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use raftq_api::{
-    ClaimAnswer, ClaimRequest, ErrorBody, WorkerRef,
+    ClaimAnswer, ClaimRequest,
     endpoints::{Claim, WithdrawOffers},
 };
 use raftq_client::ClientError;
@@ -16,12 +16,10 @@ use raftq_types::limits::CLAIM_MAX;
 use tokio::time::Instant;
 
 use super::{CLAIM_TIMEOUT, RemoteWorker, predecessors, starts::ClaimTerms};
-use crate::older_nodes::rejects_field;
 
 /// How long an offer stays open.
 const OFFER_WAIT: Duration = Duration::from_secs(20);
-/// The wait if the cluster cannot withdraw a claim, which then delays a shutdown. This is also how long a worker
-/// waits for a job before `--exit-when-idle` takes effect.
+/// How long a worker waits for a job before `--exit-when-idle` takes effect.
 const SHORT_WAIT: Duration = Duration::from_secs(3);
 /// The client retries a claim with its full wait, so an offer that is this late is withdrawn.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
@@ -58,8 +56,8 @@ impl RemoteWorker<'_> {
 
         let wait = self.claim_wait(now);
         let Some(mut request) = self.next_claim(wait) else { return };
-        if self.capabilities.is_none() {
-            // A lease without an instance could not be reported after a crash, so the first claim takes no job.
+        if !self.has_connected {
+            // The first claim takes no job, because a worker with GPUs must learn the cluster's ID before it uses them.
             request.queues = None;
             request.ids = Some(Vec::new());
         }
@@ -67,7 +65,7 @@ impl RemoteWorker<'_> {
         self.offer = Some(Offer {
             terms: ClaimTerms::of(&request),
             sent_at: Boottime::now(),
-            shows_idleness: self.capabilities.is_some() && self.holder.table().is_idle(),
+            shows_idleness: self.has_connected && self.holder.table().is_idle(),
             // The margin allows for rounding, and for a leader whose clock runs slightly faster.
             complete_at: now + wait.mul_f64(0.9),
             withdraw_at: now + wait + OVERDUE_AFTER,
@@ -77,14 +75,15 @@ impl RemoteWorker<'_> {
         self.pending_claim = Some(Box::pin(async move { call.send().await }));
     }
 
-    /// The first claim does not wait, because its response lists the cluster's capabilities.
+    /// The first claim does not wait, because it takes no job.
     fn claim_wait(&self, now: Instant) -> Duration {
-        let Some(capabilities) = self.capabilities else { return Duration::ZERO };
-        let longest = if capabilities.offers { OFFER_WAIT } else { SHORT_WAIT };
+        if !self.has_connected {
+            return Duration::ZERO;
+        }
         let until_idle_exit = (self.config.exit_when_idle && self.holder.table().is_idle()).then(|| {
             self.config.idle_time.map_or(SHORT_WAIT, |idle_time| idle_time.saturating_sub(self.last_exit_at.elapsed()))
         });
-        [until_idle_exit, self.lifetime.longest_wait(now)].into_iter().flatten().fold(longest, Duration::min)
+        [until_idle_exit, self.lifetime.longest_wait(now)].into_iter().flatten().fold(OFFER_WAIT, Duration::min)
     }
 
     /// Builds the next claim. A claim that does not wait starts the granted jobs and can prefetch, because the worker
@@ -98,7 +97,7 @@ impl RemoteWorker<'_> {
         self.disk.update(capacity.disk_mb);
         let free_capacity = capacity.remaining_after(self.holder.table().resource_requests());
 
-        let may_prefetch = wait.is_zero() && self.supports().prefetch;
+        let may_prefetch = wait.is_zero() && self.has_connected;
         let prefetch = if may_prefetch { self.holder.prefetch_capacity(capacity.slots) } else { 0 };
         let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(free_capacity.slots));
         if free_capacity.slots + prefetch == 0 || !self.accepts_jobs() {
@@ -108,20 +107,17 @@ impl RemoteWorker<'_> {
         // A job must also fit if it is granted at the end of the wait.
         let time_s = self.lifetime.time_for_jobs(Instant::now() + wait).map(|time| time.as_secs());
 
-        // The first claim only learns the capabilities. A job that it received would not record its GPUs.
+        // The first claim takes no job, so it offers no GPUs.
         let mut named_resources = self.holder.offer_resources();
         let gpu_ids = self.holder.gpu_ids();
-        let is_probe = self.capabilities.is_none() && !gpu_ids.is_empty();
+        let is_probe = !self.has_connected && !gpu_ids.is_empty();
         if is_probe {
             named_resources = named_resources.with_gpus_at(|_| false);
         }
 
         self.holder.record_claim();
         Some(ClaimRequest {
-            worker: WorkerRef {
-                instance: self.worker_ref.instance.filter(|_| self.supports().instances),
-                ..self.worker_ref.clone()
-            },
+            worker: self.worker_ref.clone(),
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
             kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
             max: Some(free_capacity.slots + prefetch),
@@ -129,11 +125,11 @@ impl RemoteWorker<'_> {
             wait_ms: wait.as_millis() as u64,
             lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
             start: wait.is_zero(),
-            start_rerunnable: !wait.is_zero() && self.supports().offers,
+            start_rerunnable: !wait.is_zero(),
             free: Some(free_capacity.to_claim_resources(time_s).into()),
             named_resources: named_resources.into(),
-            gpu_ids: if self.supports().devices { gpu_ids } else { Vec::new() },
-            gpu_jobs_only: self.config.gpu_jobs_only && self.supports().devices,
+            gpu_ids: if self.has_connected { gpu_ids } else { Vec::new() },
+            gpu_jobs_only: self.config.gpu_jobs_only && self.has_connected,
             largest_first: self.largest_first,
             ..ClaimRequest::default()
         })
@@ -147,17 +143,16 @@ impl RemoteWorker<'_> {
 
         let response = match response {
             Ok(response) => response,
-            Err(ClientError::Refused(error)) if self.drop_rejected_preference(&error) => return,
             Err(error) => return self.handle_error(error),
         };
         self.is_idle = response.jobs.is_empty() && offer.shows_idleness && Instant::now() >= offer.complete_at;
 
-        let is_first_response = self.capabilities.is_none();
+        let is_first_response = !self.has_connected;
         if is_first_response && !self.holder.gpu_ids().is_empty() {
             let id = tokio::time::timeout(CLUSTER_ID_TIMEOUT, predecessors::cluster_id(self.context.client));
             self.pending_cluster_id = Some(Box::pin(async move { id.await.unwrap_or_default() }));
         }
-        self.record_success(response.capabilities);
+        self.record_success();
         self.claims_separately = false;
 
         // The response may have been delayed, so the leases count from the earliest moment at which they can have begun.
@@ -193,16 +188,7 @@ impl RemoteWorker<'_> {
     }
 
     pub(super) fn next_withdrawal_at(&self) -> Option<Instant> {
-        let can_withdraw = self.supports().offers && self.pending_withdrawal.is_none();
+        let can_withdraw = self.pending_withdrawal.is_none();
         self.offer.filter(|_| can_withdraw).map(|offer| offer.withdraw_at)
-    }
-
-    /// Disables `largest_first` if an older node rejected the field. Returns whether the request can be retried.
-    pub(super) fn drop_rejected_preference(&mut self, error: &ErrorBody) -> bool {
-        let was_rejected = rejects_field(error, "largest_first") && self.largest_first;
-        if was_rejected {
-            self.largest_first = false;
-        }
-        was_rejected
     }
 }

@@ -24,8 +24,7 @@ pub use heartbeat::TTL_MS;
 use std::{cell::Cell, collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
 use raftq_api::{
-    Capabilities, ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, StopListResponse, WorkerRef,
-    endpoints::UpdateLeases,
+    ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, StopListResponse, WorkerRef, endpoints::UpdateLeases,
 };
 use raftq_client::ClientError;
 use raftq_common::{clock::boottime::Boottime, os::systemd};
@@ -118,8 +117,8 @@ struct RemoteWorker<'a> {
     pending_stops: PendingRequest<'a, Result<StopListResponse, ClientError>>,
     stops: StopList,
     largest_first: bool,
-    /// From the latest response, or `None` before the first.
-    capabilities: Option<Capabilities>,
+    /// Whether a node has responded yet.
+    has_connected: bool,
     /// The end of the pause after a failure.
     not_before: Instant,
     reported_at: Instant,
@@ -254,7 +253,7 @@ impl<'a> RemoteWorker<'a> {
             pending_stops: None,
             stops: StopList::default(),
             largest_first: config.largest_first || config.start_with_largest,
-            capabilities: None,
+            has_connected: false,
             not_before: now,
             reported_at: now,
             problem: None,
@@ -323,10 +322,6 @@ impl<'a> RemoteWorker<'a> {
         }
     }
 
-    fn supports(&self) -> Capabilities {
-        self.capabilities.unwrap_or_default()
-    }
-
     /// The earliest time for the next report or claim.
     fn next_request_at(&self) -> Instant {
         self.not_before.max(self.reported_at + self.holder.table().request_interval(self.capacity.cores_milli))
@@ -377,10 +372,9 @@ impl<'a> RemoteWorker<'a> {
             return;
         }
 
-        let sends_facts = self.supports().attempt_facts;
         let calls = self.holder.take_request();
-        let items = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live_output));
-        let items: Vec<_> = items.map(|item| if sends_facts { item } else { item.without_facts() }).collect();
+        let items: Vec<_> =
+            calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live_output)).collect();
 
         // Two claims in flight would offer the same slots and devices twice.
         let has_finish = items.iter().any(|item| &*item.verb == "finish");
@@ -422,7 +416,7 @@ impl<'a> RemoteWorker<'a> {
 
         match response {
             Ok(response) => {
-                self.record_success(response.capabilities);
+                self.record_success();
                 self.report_rejections(&request, &response);
                 self.context.observer.leases_reported(&request, &response);
 
@@ -455,11 +449,6 @@ impl<'a> RemoteWorker<'a> {
 
     /// Handles the rejection of an entire request, which the claim, one report or something else can cause.
     fn handle_rejection(&mut self, error: ErrorBody) -> Vec<HolderInstruction> {
-        if self.drop_rejected_preference(&error) {
-            self.holder.handle_no_response();
-            return Vec::new();
-        }
-
         let rejection = lease_requests::to_rejection(&error);
         if rejection.kind() != RejectionKind::InvalidContent {
             self.postpone_rejected_calls(error);
@@ -519,9 +508,8 @@ impl<'a> RemoteWorker<'a> {
     }
 
     /// Records that a node responded.
-    fn record_success(&mut self, capabilities: Capabilities) {
-        self.capabilities = Some(capabilities);
-        self.holder.set_release_causes(capabilities.release_causes);
+    fn record_success(&mut self) {
+        self.has_connected = true;
 
         self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {

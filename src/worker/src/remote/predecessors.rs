@@ -108,7 +108,7 @@ impl Predecessor {
     }
 }
 
-/// Returns the number of leases that were expired. An older cluster rejects the request, and its leases expire later.
+/// Returns the number of leases that were expired.
 async fn evict(client: &Client, record: &InstanceRecord) -> usize {
     let request = EvictRequest { force: false, instance: Some(record.instance) };
     loop {

@@ -77,11 +77,10 @@ impl RemoteWorker<'_> {
         }
     }
 
-    /// Whether to send `start` before running the job. That call also renews a lease that is half over, but only in a
-    /// cluster with offers.
+    /// Whether to send `start` before running the job. That call also renews a lease that is half over.
     fn needs_confirmation(&self, GrantedJob { claimed, leased_at }: &GrantedJob) -> bool {
         let is_half_over = Boottime::now().ms_since(*leased_at) > claimed.lease_ms.unwrap_or(0) / 2;
-        !claimed.started || (is_half_over && self.supports().offers)
+        !claimed.started || is_half_over
     }
 
     /// Starts a job whose start the cluster has confirmed, in response to a request that was sent at `sent_at`.

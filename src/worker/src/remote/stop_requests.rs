@@ -51,8 +51,7 @@ impl RemoteWorker<'_> {
     /// Keeps a poll open while the worker holds jobs.
     pub(super) fn send_stops_poll(&mut self, now: Instant) {
         self.stops.retry_at.take_if(|at| *at <= now);
-        let is_needed = self.supports().stop_requests && !self.holder.table().is_idle();
-        if !is_needed || self.pending_stops.is_some() || self.stops.retry_at.is_some() {
+        if self.holder.table().is_idle() || self.pending_stops.is_some() || self.stops.retry_at.is_some() {
             return;
         }
 

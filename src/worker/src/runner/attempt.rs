@@ -353,7 +353,7 @@ async fn collect_report(
 }
 
 /// Returns an error if the command failed because the scratch disk is full. Its own files have been removed by now, so
-/// it did not fill the disk itself. Clusters below feature level 11 recognize this failure by the error's prefix.
+/// it did not fill the disk itself.
 async fn space_error(shared: &RunnerInner, report: &AttemptReport) -> Option<String> {
     if report.outcome != AttemptOutcome::Failure(FailureReason::ExitNonzero)
         || !report.stderr.text.contains("No space left on device")

@@ -2,7 +2,7 @@
 //! in its parent's directory, as it would if the command had started it directly.
 //!
 //! The directory is passed as an environment variable of the op. A worker that recognizes the variable runs the command
-//! there if possible. Workers of the first release, which reject unknown fields, pass the variable through and use `/`.
+//! there if possible.
 
 use std::{fmt, path::Path};
 

@@ -90,7 +90,7 @@ pub struct Task {
     pub needs_ram_mb: u64,
     /// The job's own grace period, which replaces [`SupervisorOptions::grace_ms`].
     pub grace_ms: Option<u64>,
-    /// When the job was meant to start. An older cluster does not report this.
+    /// When the job was meant to start.
     pub scheduled_at: Option<raftq_types::ids::WallMs>,
     pub permit: RunPermit,
 }

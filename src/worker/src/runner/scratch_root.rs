@@ -25,8 +25,6 @@ use nix::{
     unistd::geteuid,
 };
 
-use super::scratch;
-
 /// The names of all such directories start with this.
 const NAME_PREFIX: &str = "raftq-worker-";
 const LOCK: &str = "lock";
@@ -175,11 +173,6 @@ fn remove_stale(all: &Path, own: &File) {
         } else if root.is_from_this_boot {
             root.remove_subdirectories();
         }
-    }
-    // Older versions used no subdirectory, and locked this directory while they ran. They never used the system's
-    // temporary directory this way, and it contains other programs' files.
-    if all != std::env::temp_dir() && File::open(all).is_ok_and(|all| all.try_lock().is_ok()) {
-        drop(scratch::remove_all(all));
     }
 }
 

@@ -45,7 +45,6 @@ pub struct LoadArgs {
     #[arg(
         help_heading = "Load",
         long = "per-request",
-        alias = "batch",
         value_name = "N",
         default_value_t = 1,
         value_parser = clap::value_parser!(u32).range(1..=10_000)

@@ -189,14 +189,12 @@ fn run(line: &str, backup: &Path) -> Result<(), CliError> {
 /// Notifies the cluster that a backup is complete. If the request fails, the backup is still valid, but an alert may
 /// report a missing backup.
 async fn confirm(context: &CliContext) {
-    match context.client.endpoint(ConfirmBackup).deadline(Instant::now() + TIMEOUT_DEFAULT).send_raw().await {
-        // Older nodes record a backup as soon as they have sent it.
-        Err(ClientError::Refused(error)) if error.code == ErrorCode::NotFound => {}
-        Err(error) => context.output.note(&format!(
-            "the backup is complete, but the cluster did not record it, so an alert can report a missing backup: \
-             {error}"
-        )),
-        Ok(_) => {}
+    if let Err(error) =
+        context.client.endpoint(ConfirmBackup).deadline(Instant::now() + TIMEOUT_DEFAULT).send_raw().await
+    {
+        context.output.note(&format!(
+            "the backup is complete, but the cluster did not record it, so an alert can report a missing backup: {error}"
+        ));
     }
 }
 

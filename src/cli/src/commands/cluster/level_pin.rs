@@ -38,6 +38,6 @@ mod tests {
         assert_eq!(summary(3, 4, None), "at 4 by node 2, node 3");
         assert_eq!(summary(4, 3, Some(4)), "at 4 by node 2, node 3; feature_level_max = 3 came too late");
         assert_eq!(describe(json!({ "feature_level": 3, "feature_level_hold": null })), None);
-        assert_eq!(describe(json!({ "feature_level": 3 })), None, "an older version does not say");
+        assert_eq!(describe(json!({ "feature_level": 3 })), None);
     }
 }

@@ -276,9 +276,7 @@ impl ClusterCommand {
 async fn init(context: &CliContext, insecure: bool) -> Result<Value, CliError> {
     let wait = context.deadline().saturating_duration_since(Instant::now());
     let request = context.request(endpoints::InitCluster).map_call(|call| call.waiting(wait));
-    // Older nodes accept no fields in this request.
-    let request = if insecure { request.body(&InitCluster { insecure }) } else { request };
-    request.send_json().await
+    request.body(&InitCluster { insecure }).send_json().await
 }
 
 async fn add_member(context: &CliContext, member: &AddMember) -> Result<Value, CliError> {

@@ -7,7 +7,6 @@ use raftq_api::{
     endpoints::{Recover, RecoverRequest, ShowCluster},
 };
 use raftq_client::{Client, ClientError, PATIENCE_DEFAULT};
-use raftq_types::error_code::ErrorCode;
 use serde_json::Value;
 use tokio::time::Instant;
 
@@ -117,10 +116,6 @@ async fn check(context: &CliContext, survivor: &Client) -> Result<String, Client
     let call = survivor.endpoint(Recover).deadline(context.deadline()).without_key().waiting(CHECK_WAIT);
     match call.send_raw().await {
         Err(ClientError::Refused(error)) if needs_confirmation(&error) => Ok(error.message),
-        Err(ClientError::Refused(error)) if error.code == ErrorCode::NotFound => {
-            let message = "cannot recover: the node runs an older version of raftq; upgrade it, restart it, and retry";
-            Err(ClientError::Refused(ErrorBody::new(ErrorCode::NotFound.as_str(), message)))
-        }
         Err(error) => Err(error),
         Ok(_) => {
             let message = "a recovery without confirmation succeeded".to_owned();

@@ -23,7 +23,7 @@ pub async fn with_continuations(context: &CliContext, mut selection: SelectorArg
         let query = JobListQuery { ids: Some(ids), fields, ..JobListQuery::default() };
         match context.read_job_page::<JobRecord>(&query).await {
             Ok(page) => latest.extend(page.jobs.iter().filter_map(|job| job.latest_continuation).map(|id| id.0)),
-            // An older node has no continuations, and the report itself meets any other rejection.
+            // The report itself meets any rejection.
             Err(failure) if failure.rejection().is_some() => break,
             Err(failure) => return Err(failure),
         }

@@ -38,11 +38,9 @@ pub struct GroupsArgs {
     /// List only groups whose names start with this text [default: all names]
     #[arg(long, value_name = "TEXT", conflicts_with = "name")]
     prefix: Option<String>,
-    /// End the group's batch, so that its next job starts a new batch without the old failures
-    #[arg(long, requires = "name")]
+    #[arg(skip)]
     reset: bool,
-    /// Start a new, empty batch now. The previous batch keeps its jobs and callbacks
-    #[arg(long, requires = "name", conflicts_with = "reset")]
+    #[arg(skip)]
     new_batch: bool,
 }
 

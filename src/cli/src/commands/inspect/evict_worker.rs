@@ -10,18 +10,12 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
-    requests::legacy,
 };
 
 pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> CliResult {
-    let (lost, removed) = if legacy::cluster_rules(context).await?.worker_controls {
-        let response =
-            context.request(EvictWorker(worker.to_owned())).body(&EvictRequest { force, instance: None }).send().await;
-        let response = response.map_err(|failure| with_force_hint(worker, failure))?;
-        (response.lost, response.removed)
-    } else {
-        legacy::evict_worker::evict(context, worker, force).await?
-    };
+    let request = context.request(EvictWorker(worker.to_owned())).body(&EvictRequest { force, instance: None });
+    let response = request.send().await.map_err(|failure| with_force_hint(worker, failure))?;
+    let (lost, removed) = (response.lost, response.removed);
 
     let mut document = json!({ "id": worker, "removed": removed });
     if !lost.is_empty() {

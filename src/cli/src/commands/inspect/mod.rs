@@ -9,6 +9,7 @@ use raftq_api::{JobState, json::big_numbers};
 use serde_json::{Value, json};
 
 pub use self::{
+    evict_worker::evict_worker,
     why::{WhyArgs, why},
     workers::{WorkersArgs, workers},
 };

@@ -1,9 +1,9 @@
 //! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
 
 use raftq_api::{
-    JobId, JobState, JobStatus, WaitCause,
+    JobId, JobState, MaybeKnown, WaitCause,
     endpoints::{SelectPurpose, WhyJob},
-    full::{Field, WhyResponse},
+    full::WhyResponse,
 };
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
         waits,
     },
     parse::{selector::SelectorArgs, units},
-    requests::{decoded::Decoded, lookup, resolve_selector, states},
+    requests::{decoded::Decoded, lookup, resolve_selector},
     waiting::blockers,
 };
 
@@ -70,10 +70,9 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
         }
     } else {
         print_piped(context, &response, prefix)?;
-        Box::pin(note_workflow_explanation(context, &response)).await;
     }
 
-    // Use a note, because piped output must stay compatible with the first release.
+    // These are notes, because every line of the output belongs to the job itself.
     for blocker in blockers::buried_causes(&response) {
         context.output.note(&blockers::buried_blocker_message(id, blocker));
     }
@@ -83,31 +82,19 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
 fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Result<(), CliError> {
     // The due time belongs to the first reason, which is what the job waits for.
     let mut due = response.ready_at.map(|at| format!("; due {}", units::format_time(at)));
-    // A suspended job has one line for each wait reason.
-    let mut deadlines = response.wait_reasons.iter().map(|reason| waits::deadline(&reason.cause));
-    for reason in &response.why {
-        let deadline = deadlines.next().flatten().map(|(event, at)| format!("; {event} {}", units::format_time(at)));
+    for line in &response.explanation {
+        let reason = response.wait_reasons.iter().find(|reason| reason.message == *line);
+        let deadline = reason.and_then(|reason| waits::deadline(&reason.cause));
+        let deadline = deadline.map(|(event, at)| format!("; {event} {}", units::format_time(at)));
         let time = due.take().or(deadline).unwrap_or_default();
-        context.output.line(&format!("{prefix}{}: {reason}{time}", response.status))?;
+        context.output.line(&format!("{prefix}{}: {}{time}", response.status, sanitize_line(line)))?;
     }
     Ok(())
 }
 
-/// The piped lines predate workflows, so their advice alone would mislead.
-async fn note_workflow_explanation(context: &CliContext, response: &WhyResponse) {
-    // Nodes without workflows can reject the field.
-    let Ok(job) = context.read_job(response.id, &[Field::Status, Field::StepCount]).await else { return };
-
-    if job.continued_as.is_some() || job.step_count > 0 {
-        for line in response.explanation.iter().filter(|line| !response.why.contains(line)) {
-            context.output.note(&format!("job {}: {line}", response.id));
-        }
-    }
-}
-
 async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Result<(), CliError> {
     let render_context = context.output.render_context();
-    let mut text = render("Job", response, fetch_state(context, response).await, render_context);
+    let mut text = render("Job", response, state(response), render_context);
 
     let roots: Vec<u64> = response.root_causes.iter().map(|root| root.id).filter(|id| *id != response.id).collect();
     for id in roots.iter().take(ROOT_CAUSES_MAX) {
@@ -116,7 +103,7 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
             Err(failure) if failure.rejection().is_some() => continue,
             root => root?,
         };
-        text += &render("Root cause: job", &root, fetch_state(context, &root).await, render_context);
+        text += &render("Root cause: job", &root, state(&root), render_context);
     }
 
     if roots.len() > ROOT_CAUSES_MAX {
@@ -126,16 +113,8 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
     Ok(context.output.raw(text.as_bytes())?)
 }
 
-/// Reads the job's state, unless the status in the response determines it.
-async fn fetch_state(context: &CliContext, response: &WhyResponse) -> Option<JobState> {
-    let status = JobStatus::from(response.status.as_str());
-    if states::is_ambiguous(&status)
-        && let Ok(job) = context.read_job(response.id, &[Field::Status, Field::State]).await
-        && job.status == status
-    {
-        return job.state();
-    }
-    states::of_status(&status)
+fn state(response: &WhyResponse) -> Option<JobState> {
+    response.state.as_ref().and_then(MaybeKnown::known)
 }
 
 /// Renders a heading such as `Job 17 is waiting`, followed by one line per reason.
@@ -146,11 +125,10 @@ fn render(subject: &str, response: &WhyResponse, state: Option<JobState>, render
         _ => "is ",
     };
     let state = Style::for_state(state).paint(state_label(state), render_context.color);
-    // Older nodes send only `why`.
-    let reasons = if response.explanation.is_empty() { &response.why } else { &response.explanation };
     let mut times: Vec<String> = describe_start(response, render_context).into_iter().collect();
     times.extend(response.wait_reasons.iter().filter_map(|reason| describe_deadline(&reason.cause, render_context)));
-    let lines: String = reasons.iter().chain(&times).map(|line| format!("  {}\n", sanitize_line(line))).collect();
+    let lines: String =
+        response.explanation.iter().chain(&times).map(|line| format!("  {}\n", sanitize_line(line))).collect();
     format!("{subject} {} {verb}{state}\n{lines}", response.id)
 }
 
@@ -181,9 +159,8 @@ mod tests {
 
     #[test]
     fn render_failure_uses_explanation_and_escapes_user_text() {
-        let why = vec!["released text".to_owned()];
         let explanation = vec!["error: \x1b[2J".to_owned()];
-        let response = WhyResponse { id: 17, why, explanation, ..Default::default() };
+        let response = WhyResponse { id: 17, explanation, ..Default::default() };
         assert_eq!(
             render("Job", &response, Some(JobState::Failed), RENDER_CONTEXT),
             "Job 17 failed\n  error: \\x1b[2J\n"
@@ -200,9 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn render_delayed_job_of_older_node_shows_its_reason_and_start_time() {
-        let response =
-            WhyResponse { id: 17, why: vec!["delayed".to_owned()], ready_at: Some(18_001_000), ..Default::default() };
+    fn render_delayed_job_shows_its_reason_and_start_time() {
+        let response = WhyResponse {
+            id: 17,
+            explanation: vec!["delayed".to_owned()],
+            ready_at: Some(18_001_000),
+            ..Default::default()
+        };
         let text = render("Job", &response, Some(JobState::Waiting), RENDER_CONTEXT);
         assert!(text.starts_with("Job 17 is waiting\n  delayed\n  starts at "), "{text}");
         assert!(text.ends_with("(in 5 h)\n"), "{text}");

@@ -6,7 +6,7 @@ use raftq_api::{
     full::{Field, JobRecord, WorkerView},
 };
 
-use super::{devices, evict_worker};
+use super::devices;
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -15,7 +15,6 @@ use crate::{
         humanize,
         vocabulary::describe_failure,
     },
-    parse::units,
     requests::{decoded::Decoded, pagination::PAGE_MAX, workers::is_pool},
 };
 
@@ -29,14 +28,8 @@ type WorkerJson = Decoded<WorkerView>;
 
 #[derive(Debug, clap::Args)]
 pub struct WorkersArgs {
-    /// Like `raftq worker evict`
-    #[arg(long, hide = true, value_name = "ID", value_parser = units::parse_name)]
-    pub forget: Option<String>,
-    /// With --forget, requeue the jobs even if the worker was seen recently
-    #[arg(long, hide = true, requires = "forget")]
-    pub force: bool,
     /// List every GPU with its jobs, instead of the workers
-    #[arg(long, conflicts_with = "forget")]
+    #[arg(long)]
     pub gpus: bool,
 }
 
@@ -50,10 +43,6 @@ struct WorkerActivity {
 }
 
 pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
-    if let Some(id) = &args.forget {
-        return evict_worker::evict_worker(context, id, args.force).await;
-    }
-
     let response: Decoded<WorkerListResponse<WorkerJson>> = context.request(ListWorkers).send_as().await?;
     if args.gpus && !context.output.is_json() {
         print_devices(context, &response.workers)?;
@@ -109,7 +98,7 @@ async fn print_table(context: &CliContext, workers: &[WorkerJson], absent: Vec<S
         limit: Some(PAGE_MAX),
         ..JobListQuery::default()
     };
-    // The table is useful without these details, which an older node or a restricted token may not provide.
+    // The table is useful without these details, which a restricted token may not provide.
     let running = context.read_job_page(&query).await.map(|page| page.jobs).unwrap_or_default();
     let activity = WorkerActivity { pool: context.request(ShowPool).send().await.ok(), running, absent };
     Ok(context.output.raw(render(workers, &activity, context.output.render_context()).as_bytes())?)

@@ -117,18 +117,15 @@ const SIMILAR: &str = "similar";
 const LONG_POLL_MS: u64 = 5_000;
 
 pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
-    if args.select.status.is_some() && args.flag_statuses().is_some() {
-        return Err(CliError::usage("cannot combine --status with --waiting, --running, --failed or --finished"));
-    }
     if args.format.is_some() && context.output.is_json() {
         return Err(CliError::usage("cannot combine --format with --json"));
     }
 
     lookup::check_selection(context, &args.select).await?;
-    args.select = batches::with_members(context, &args.select, args.members()).await?;
+    args.select = args.select.with_members(args.members());
 
     // An export of a group includes its archived members. Any other complete export reports what the archive hides.
-    if args.format.is_some() && args.select.group.is_none() && !args.limit.is_explicit {
+    if args.format.is_some() && args.select.group.is_none() && args.select.ids.is_empty() && !args.limit.is_explicit {
         resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
     }
     if let Some(group) = args.select.group.as_ref().filter(|_| args.format.is_some() && args.select.members.is_some()) {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use raftq_api::{
     JobState, JobStatus,
-    endpoints::{JobListQuery, ShowStats},
+    endpoints::JobListQuery,
     full::{Field, JobRecord},
 };
 
@@ -20,7 +20,7 @@ use crate::{
         vocabulary::{describe_failure, state_cell, state_label, with_error_line},
     },
     parse::units::format_duration,
-    requests::{job_json::JobJson, legacy::sentences, pagination::PAGE_MAX},
+    requests::job_json::{JobJson, is_signal_report},
 };
 
 /// The job fields that the standard columns require. `ops` is not among them, because it contains the payloads.
@@ -102,9 +102,6 @@ impl Layout {
             if self.has_column("status") {
                 fields.push("state".to_owned());
             }
-            if self.has_column("held_by") {
-                fields.push("wait_reasons".to_owned());
-            }
         }
         columns::api_fields(&fields).join(",")
     }
@@ -118,43 +115,20 @@ pub async fn fetch_newest(
 ) -> Result<(Vec<JobJson>, bool), CliError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     query.limit = Some(limit.saturating_add(1).min(JOBS_PER_REQUEST));
-    let by_age = JobListQuery { order: Some("newest".to_owned()), ..query.clone() };
+    let by_age = JobListQuery { order: Some("newest".to_owned()), ..query };
     let mut pages = Box::pin(context.list_jobs(by_age));
 
     let mut jobs = Vec::new();
-    while jobs.len() <= limit {
-        match pages.try_next().await {
-            Ok(Some(page)) => jobs.extend(page),
-            Ok(None) => break,
-            Err(failure) if is_order_unsupported(&failure) => return fetch_newest_legacy(context, query, limit).await,
-            Err(failure) => return Err(failure),
-        }
+    while jobs.len() <= limit
+        && let Some(page) = pages.try_next().await?
+    {
+        jobs.extend(page);
     }
 
     let has_older = jobs.len() > limit;
     jobs.truncate(limit);
     jobs.reverse();
     Ok((jobs, has_older))
-}
-
-/// Returns whether the node rejected the sort order. Early versions list jobs only in ascending order.
-fn is_order_unsupported(failure: &CliError) -> bool {
-    failure.rejection().is_some_and(|error| error.details.get("field").is_some_and(|field| field == "order"))
-}
-
-/// The fallback for nodes without a sort order: selects from the last thousand jobs.
-async fn fetch_newest_legacy(
-    context: &CliContext,
-    mut query: JobListQuery,
-    limit: usize,
-) -> Result<(Vec<JobJson>, bool), CliError> {
-    let stats = context.request(ShowStats).send().await?;
-    let first = stats.totals.submitted.saturating_sub(PAGE_MAX as u64);
-    query.after = Some(first.to_string());
-    let mut jobs: Vec<JobJson> = context.list_jobs(query).try_concat().await?;
-    let older = jobs.len().saturating_sub(limit);
-    jobs.drain(..older);
-    Ok((jobs, first > 0 || older > 0))
 }
 
 struct Column {
@@ -227,7 +201,7 @@ fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
     let cell = |job: &JobJson| match field {
         "state" | "status" => job_state_cell(job),
         columns::PARAMS => job_text::params(job).unwrap_or_else(|| "-".to_owned()).into(),
-        "held_by" | "wait_reasons" if !job.wait_reasons.is_empty() => job.wait_messages().join("; ").into(),
+        "wait_reasons" if !job.wait_reasons.is_empty() => job.wait_messages().join("; ").into(),
         "resources" => humanize::named_resources(&job.raw[field]).join(", ").into(),
         _ if key.is_some() => columns::text(field, job).into(),
         _ => humanize::value(field, &columns::value(field, job)).into(),
@@ -254,7 +228,7 @@ fn details(job: &JobJson, now: u64) -> Option<String> {
             let exit_code = job.typed.exit_code.map(i64::from);
             let signal = job.typed.signal.map(i64::from);
             let cause = describe_failure(Some(job.typed.fail_reason.as_deref()?), exit_code, signal);
-            let line = job.error_line.as_deref().filter(|line| signal.is_none() || !sentences::is_signal_report(line));
+            let line = job.error_line.as_deref().filter(|line| signal.is_none() || !is_signal_report(line));
             Some(with_error_line(cause, line))
         }
         Some(JobState::Running) => {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, builder::Resettable};
 use raftq_api::{
-    ApiFeature, JobId, JobStatus, PoolView,
+    Depends, JobId, JobStatus, PoolView,
     endpoints::{EditRequest, ShowCluster, ShowPool},
     full::{BulkAnswer, Field},
     long_commands,
@@ -20,8 +20,8 @@ use crate::{
         JobAction, Operation, RequiredSelector, add_counts, apply, apply_individually, count_matching, report,
     },
     output::{format::truncate_to_width, job_text},
-    parse::{field_assignment, selector::SelectorArgs, units::IdRange},
-    requests::{legacy, lookup, resolve_selector},
+    parse::{field_assignment, removed, selector::SelectorArgs, units::IdRange},
+    requests::{lookup, resolve_selector},
     spec_args::JobArgs,
 };
 
@@ -47,14 +47,14 @@ pub struct EditArgs {
 impl EditArgs {
     /// Returns the selection and the request body, which is a JSON merge patch.
     fn into_parts(mut self) -> Result<(RequiredSelector, Map<String, Value>), CliError> {
-        // Before `edit` took a command, `--` could precede the IDs.
+        // Numbers after `--` are IDs, as in every other command.
         if let Ok(ids) = self.job.command.iter().map(|word| word.parse()).collect::<Result<Vec<IdRange>, _>>() {
             self.select.selection.ids.extend(ids);
             self.job.command.clear();
         }
 
         let mut fields = self.job.patch()?;
-        // This flag set the tenant before other commands used it to select jobs.
+        // Other commands select jobs with this flag.
         fields.extend(self.select.selection.tenant.take().map(|tenant| ("tenant".to_owned(), tenant.into())));
         // The flags come first, so that `--set resources.io=1` adds to `--gpus` instead of being overwritten.
         for (path, value) in self.set {
@@ -113,13 +113,12 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
 
     let is_selection = target.selection.is_by_property() || target.dry_run;
     let is_one_job = !is_selection && target.selection.ids().len() == 1;
-    let in_bulk = !has_version && !is_one_job && legacy::cluster_has(context, ApiFeature::BulkEdits).await?;
+    let in_bulk = !has_version && !is_one_job;
     // A pipe gets a result for each job, which the bulk route returns only for a list of IDs.
     if in_bulk && (target.dry_run || context.output.is_terminal() && !context.output.is_json()) {
         return Box::pin(apply(context, &target, &action)).await;
     }
 
-    let target = target.for_change(context, &action).await?;
     let ids = if is_selection {
         resolve_selector::resolve_live_ids(context, &target.selection).await?
     } else {
@@ -148,7 +147,6 @@ async fn edit_rows(
     action: &JobAction,
     patch: &RowPatch,
 ) -> Result<Option<ExitKind>, CliError> {
-    let target = target.for_change(context, action).await?;
     let has_default_states = target.selection.ids.is_empty() && !target.selection.restricts_state();
     let selection =
         if has_default_states { target.selection.with_statuses(&JobStatus::LIVE) } else { target.selection.clone() };
@@ -157,7 +155,7 @@ async fn edit_rows(
     let Some(patches) = patch.fill(&jobs).map_err(CliError::usage)? else { return Ok(None) };
     let ids: Vec<u64> = patches.keys().map(|id| id.0).collect();
     if target.dry_run || ids.is_empty() {
-        report::print_counts(context, action, &target, &forecast_each(context, patches).await?)?;
+        report::print_counts(context, action, target, &forecast_each(context, patches).await?)?;
         return Ok(Some(ExitKind::Ok));
     }
 
@@ -234,8 +232,7 @@ fn adapt_flag(flag: Arg) -> Arg {
         "tenant" => flag.help_heading("Scheduling").help("Tenant on whose behalf the job runs"),
         "args" => flag.requires(Resettable::Reset).help("Arguments to merge into the job's own, as JSON or @FILE"),
         "limit" => flag.help("Replace the job's limit groups, in the syntax of `raftq submit --limit`. Repeatable"),
-        // The cluster accepts only the dependencies that the job already has.
-        "depends" => flag.hide(true),
+        "depends" => flag.hide(true).value_parser(removed::reject::<Depends>),
         "command" => flag.help("New program and arguments"),
         _ => {
             let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
@@ -289,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn edit_with_released_flags_keeps_their_meaning() {
+    fn edit_with_selector_flags_changes_only_the_tenant() {
         let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -- 17 20-21").unwrap();
         assert_eq!(Value::from(patch), json!({ "tenant": "acme" }));
         assert_eq!(target.selection.property_count(), 4);

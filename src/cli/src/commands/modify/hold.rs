@@ -2,13 +2,12 @@
 
 use raftq_api::BuryRequest;
 
-use super::retry;
 use crate::{
     context::CliContext,
     error::CliResult,
     job_changes::{JobAction, Operation, RequiredSelector, apply},
     parse::units,
-    requests::{legacy::bulk::KickScope, lookup},
+    requests::lookup,
 };
 
 #[derive(Debug, clap::Args)]
@@ -38,5 +37,5 @@ pub async fn unhold(context: &CliContext, args: UnholdArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
 
     let action = JobAction::new(Operation::Unhold, "unhold", "unhold");
-    retry::apply_or_kick(context, &args.select, &action, KickScope::OnHold).await
+    apply(context, &args.select, &action).await
 }

@@ -1,6 +1,5 @@
-//! Commands that change jobs. `raftq priority` has a separate syntax, and therefore its own module.
+//! Commands that change jobs.
 
-mod autoarchive;
 mod edit;
 mod hold;
 mod retry;
@@ -9,10 +8,9 @@ mod row_patch;
 use raftq_api::CancelRequest;
 
 pub use self::{
-    autoarchive::{AutoarchiveArgs, autoarchive},
     edit::{EditArgs, edit},
     hold::{HoldArgs, UnholdArgs, hold, unhold},
-    retry::{KickArgs, RetryArgs, kick, retry},
+    retry::{RetryArgs, retry},
 };
 use crate::{
     context::CliContext,

@@ -1,35 +1,18 @@
-//! `raftq retry` and `raftq kick`. Both lift the hold of a job that is specified by ID. Only `kick` can also lift holds
-//! by selection, which it does if no other job matches.
+//! `raftq retry`: runs jobs again under their IDs. It lifts a hold only if the job is specified by ID.
 
-use raftq_api::{
-    JobId, Release, RetryRequest, WorkflowSummary,
-    endpoints::SummarizeSteps,
-    full::{BulkAnswer, Field},
-};
+use raftq_api::{JobId, JobState, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps, full::Field};
 
 use crate::{
     context::CliContext,
-    error::{CliError, CliResult, ExitKind},
-    job_changes::{JobAction, Operation, RequiredSelector, apply, ended_callbacks, report},
+    error::{CliError, CliResult},
+    job_changes::{JobAction, Operation, RequiredSelector, apply, ended_callbacks},
     output::restarts,
     parse::{
         selector::{Period, SelectorArgs},
-        units::{self, IdRange},
+        units,
     },
-    requests::{
-        legacy::{
-            self,
-            bulk::{self, KickScope},
-        },
-        lookup,
-    },
+    requests::lookup,
 };
-
-#[derive(Debug, clap::Args)]
-pub struct KickArgs {
-    #[command(flatten)]
-    select: RequiredSelector,
-}
 
 const SINCE_HELP: &str =
     "Select jobs that failed at or after this time, such as 2h, 06:10, yesterday or 2026-12-24 [default: no limit]";
@@ -41,7 +24,7 @@ pub struct RetryArgs {
     #[command(flatten)]
     select: RequiredSelector,
     /// Select failed jobs, like `--state failed`
-    #[arg(help_heading = "Job selection", long, conflicts_with_all = ["state", "status"])]
+    #[arg(help_heading = "Job selection", long, conflicts_with = "state")]
     failed: bool,
     /// Discard this step of each workflow and all later steps, without undoing them, and run them again. Without IDs or a
     /// state, selects only failed jobs [default: continue where the workflow failed]
@@ -58,17 +41,10 @@ impl RetryArgs {
 
         let means_failures = self.failed || selection.since.is_some() || selection.until.is_some();
         if means_failures && !selection.restricts_state() {
-            // Every release understands this status, and a retry spares the jobs on hold that it also matches.
-            selection.status = Some("failed".to_owned());
+            selection.state = vec![JobState::Failed];
         }
         select
     }
-}
-
-pub async fn kick(context: &CliContext, args: KickArgs) -> CliResult {
-    lookup::check_selection(context, &args.select.selection).await?;
-
-    apply(context, &args.select, &kick_action("retry")).await
 }
 
 pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
@@ -89,15 +65,15 @@ async fn retry_selected(context: &CliContext, select: RequiredSelector, from: Op
     if let Some(step) = from {
         return Box::pin(retry_from(context, &select, &step)).await;
     }
-    // For jobs that are specified by ID, a retry is a kick, which every release supports.
+    // For jobs that are specified by ID, a retry is a kick, which also lifts holds.
     if !select.selection.ids.is_empty() && !select.selection.is_by_property() {
         let stored_failure = find_stored_failure(context, &select.selection).await?;
-        let exit = kick(context, KickArgs { select }).await?;
+        let exit = apply(context, &select, &JobAction::new(Operation::Kick, "retry", "retry --state failed")).await?;
         stored_failure.inspect(|note| context.output.note(note));
         return Ok(exit);
     }
     let action = JobAction::new(Operation::Retry, "retry", "retry --state failed");
-    apply_or_kick(context, &select, &action, KickScope::NotOnHold).await
+    apply(context, &select, &action).await
 }
 
 async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str) -> CliResult {
@@ -112,13 +88,7 @@ async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str)
 
     let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()) });
     let action = JobAction::new(operation, "retry", "retry --from STEP --state failed");
-    match apply(context, select, &action).await {
-        Err(failure) if legacy::rejects_field(&failure, "do.from_step") || bulk::is_unknown_action(&failure) => {
-            let action = "use --from with several jobs or with --dry-run";
-            Err(CliError::usage(legacy::upgrade_message(action, Release(14))))
-        }
-        outcome => outcome,
-    }
+    apply(context, select, &action).await
 }
 
 fn single_id(selection: &SelectorArgs) -> Option<u64> {
@@ -159,32 +129,6 @@ async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> 
     }))
 }
 
-/// Applies an action that released nodes lack. For such a node, kicks the selected jobs within `scope` by ID instead.
-pub async fn apply_or_kick(
-    context: &CliContext,
-    target: &RequiredSelector,
-    action: &JobAction,
-    scope: KickScope,
-) -> CliResult {
-    match apply(context, target, action).await {
-        Err(failure) if bulk::is_unknown_action(&failure) => {}
-        outcome => return outcome,
-    }
-    let ids: Vec<IdRange> = bulk::select_for_kick(context, &target.selection, scope).await?;
-    if ids.is_empty() {
-        report::print_counts(context, action, target, &BulkAnswer::default())?;
-        return Ok(ExitKind::Ok);
-    }
-    // `select_for_kick` has spared the holds. A filter for that purpose would be too new for this node.
-    let status = target.selection.status.as_ref().map(|words| words.replace("failed", "buried,error"));
-    let selection = SelectorArgs { ids, status, ..target.selection.clone() };
-    apply(context, &RequiredSelector { selection, ..*target }, &kick_action(action.prompt)).await
-}
-
-fn kick_action(prompt: &'static str) -> JobAction {
-    JobAction::new(Operation::Kick, prompt, "retry --state failed")
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -202,6 +146,6 @@ mod tests {
         let words = ["retry", "--since", "1795284000000", "--filter", "id = 1 or id = 2"];
         let selection = TestCli::parse_from(words).args.into_selector().selection;
         assert_eq!(selection.properties().filter.as_deref(), Some("(id = 1 or id = 2) and ended_at >= 1795284000000"));
-        assert_eq!(selection.status.as_deref(), Some("failed"));
+        assert_eq!(selection.state, [JobState::Failed]);
     }
 }

@@ -21,33 +21,6 @@ use crate::{
 
 const HOLDERS_SHOWN_MAX: usize = 10;
 
-/// The form without a verb, to which each [`LimitVerb`] is reduced.
-#[derive(Debug, Default, clap::Args)]
-pub struct LimitArgs {
-    /// Name of the limit group [default: list all limit groups]
-    #[arg(value_parser = units::parse_name)]
-    name: Option<String>,
-    /// Maximum number of concurrent jobs. With 0, the group's jobs cannot start [default: unchanged]
-    #[arg(value_name = "MAX", value_parser = parse_concurrency)]
-    max: Option<u32>,
-    /// Maximum rate at which jobs start across all workers, such as 5/s, 100/m or 5/10s. `none` removes the rate
-    /// [default: unchanged]
-    #[arg(long, value_name = "RATE", requires = "name", value_parser = parse_rate)]
-    rate: Option<RateArg>,
-    /// Start none of the group's jobs for this long, such as 30s. 0 ends a delay [default: unchanged]
-    #[arg(long, value_name = "TIME", requires = "name", value_parser = units::parse_duration)]
-    delay: Option<Duration>,
-    /// Remove the group's concurrency limit and its rate. With --rate, remove only the concurrency limit
-    #[arg(long, conflicts_with = "max", requires = "name")]
-    remove: bool,
-    /// Without a verb, an unknown name keeps its released exit code.
-    #[arg(skip)]
-    must_exist: bool,
-    /// A line such as `raftq limit show` is incomplete, unless a limit group has the verb as its name.
-    #[arg(skip)]
-    pub may_lack_name: bool,
-}
-
 #[derive(Debug, clap::Subcommand)]
 pub enum LimitVerb {
     /// List limit groups
@@ -91,29 +64,6 @@ pub struct LimitSetArgs {
     delay: Option<Duration>,
 }
 
-impl LimitArgs {
-    pub fn is_named_like_verb(&self) -> bool {
-        matches!(self.name.as_deref(), Some("show" | "set" | "create" | "delete"))
-    }
-
-    pub fn is_change(&self) -> bool {
-        self.max.is_some() || self.rate.is_some() || self.delay.is_some() || self.remove
-    }
-}
-
-impl From<LimitVerb> for LimitArgs {
-    fn from(verb: LimitVerb) -> Self {
-        match verb {
-            LimitVerb::List => Self::default(),
-            LimitVerb::Show { name } => Self { name: Some(name), must_exist: true, ..Self::default() },
-            LimitVerb::Set(LimitSetArgs { name, max, rate, delay }) => {
-                Self { name: Some(name), max, rate, delay, ..Self::default() }
-            }
-            LimitVerb::Delete { name } => Self { name: Some(name), remove: true, must_exist: true, ..Self::default() },
-        }
-    }
-}
-
 /// A rate, or `none`.
 #[derive(Clone, Debug)]
 struct RateArg(Option<Rate>);
@@ -130,30 +80,27 @@ fn parse_rate(text: &str) -> Result<RateArg, String> {
     text.parse::<Rate>().map(|rate| RateArg(Some(rate))).map_err(|error| error.to_string())
 }
 
-pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
-    let Some(name) = &args.name else { return list(context).await };
-
-    if args.max.is_some() || matches!(args.rate, Some(RateArg(Some(_)))) || args.delay.is_some() {
-        lookup::warn_of_similar(context, NameKind::Limit, name).await;
-    } else if args.may_lack_name {
-        lookup::require(context, NameKind::Limit, name).await.map_err(|failure| match failure.rejection() {
-            Some(_) => CliError::usage(format!("expected the name of a limit group; see `raftq limit {name} --help`")),
-            None => failure,
-        })?;
-    } else if args.must_exist {
-        lookup::require(context, NameKind::Limit, name).await?;
-    } else if !lookup::check(context, NameKind::Limit, name).await? && context.output.is_terminal() {
-        return Ok(ExitKind::Ok);
-    }
-
-    let mut change = EditLimitRequest {
-        max: (args.remove || args.max.is_some()).then_some(args.max),
-        rate: args.rate.map(|RateArg(rate)| rate.map(|rate| rate.to_string())),
-        delay_ms: args.delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX)),
+pub async fn limit(context: &CliContext, verb: LimitVerb) -> CliResult {
+    let (name, change) = match verb {
+        LimitVerb::List => return list(context).await,
+        LimitVerb::Show { name } => (name, EditLimitRequest::default()),
+        LimitVerb::Delete { name } => (name, EditLimitRequest { max: Some(None), rate: Some(None), delay_ms: None }),
+        LimitVerb::Set(LimitSetArgs { name, max, rate, delay }) => {
+            let rate = rate.map(|RateArg(rate)| rate.map(|rate| rate.to_string()));
+            let delay_ms = delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
+            (name, EditLimitRequest { max: max.map(Some), rate, delay_ms })
+        }
     };
-    // Older nodes reject the field `rate`, so send it only if the group has a rate.
-    if args.remove && change.rate.is_none() && context.request(ShowLimit(name.clone())).send().await?.rate.is_some() {
-        change.rate = Some(None);
+
+    let can_create =
+        matches!(change.max, Some(Some(_))) || matches!(change.rate, Some(Some(_))) || change.delay_ms.is_some();
+    let only_removes_rate = change.max.is_none() && change.rate.is_some();
+    if can_create {
+        lookup::warn_of_similar(context, NameKind::Limit, &name).await;
+    } else if !only_removes_rate {
+        lookup::require(context, NameKind::Limit, &name).await?;
+    } else if !lookup::check(context, NameKind::Limit, &name).await? && context.output.is_terminal() {
+        return Ok(ExitKind::Ok);
     }
 
     let only_shows = change == EditLimitRequest::default();

@@ -13,7 +13,7 @@ use raftq_api::{
 use serde_json::json;
 
 pub use self::{
-    limit::{LimitArgs, LimitVerb, limit},
+    limit::{LimitVerb, limit},
     pause::{PauseArgs, ResumeArgs, pause, resume},
     policy::{PolicyArgs, policy},
     set::{QueueSetArgs, set},
@@ -26,21 +26,14 @@ use crate::{
     requests::lookup::{self, NameKind},
 };
 
-#[derive(Debug, clap::Args)]
-pub struct QueuesArgs {
-    /// Like `raftq queue reset`
-    #[arg(long, hide = true, value_name = "QUEUE", value_parser = units::parse_name)]
-    pub forget: Option<String>,
+pub async fn reset(context: &CliContext, queue: &str) -> CliResult {
+    lookup::check(context, NameKind::Queue, queue).await?;
+    let response = context.request(ForgetQueue(queue.to_owned())).send_json().await?;
+    context.output.outcome(&format!("Reset the totals of queue {queue}."), &response)?;
+    Ok(ExitKind::Ok)
 }
 
-pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
-    if let Some(queue) = &args.forget {
-        lookup::check(context, NameKind::Queue, queue).await?;
-        let response = context.request(ForgetQueue(queue.clone())).send_json().await?;
-        context.output.outcome(&format!("Reset the totals of queue {queue}."), &response)?;
-        return Ok(ExitKind::Ok);
-    }
-
+pub async fn queues(context: &CliContext) -> CliResult {
     let list = context.request(ListQueues).send().await?;
     if context.output.is_json() {
         context.output.json(&json!(list))?;

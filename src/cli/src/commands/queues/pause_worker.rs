@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftq_api::{
-    ApiFeature, JobStatus, WorkerListResponse,
+    JobStatus, WorkerListResponse,
     endpoints::{ListWorkers, PauseWorker, ResumeWorker, WorkerPauseRequest},
     full::WorkerView,
 };
@@ -13,7 +13,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     parse::selector::SelectorArgs,
-    requests::{decoded::Decoded, legacy, resolve_selector},
+    requests::{decoded::Decoded, resolve_selector},
 };
 
 /// A worker, or some of its GPUs.
@@ -84,10 +84,6 @@ impl Target {
 
 /// Interprets `name` as a worker's ID, or else as a host, which stands for all workers that are registered there.
 async fn resolve(context: &CliContext, name: &str, gpus: &[String]) -> Result<Vec<Target>, CliError> {
-    if !gpus.is_empty() && !legacy::cluster_rules(context).await?.devices {
-        return Err(CliError::usage(legacy::upgrade_message("use --gpus", ApiFeature::GpuPauses.since())));
-    }
-
     let list: WorkerListResponse<Decoded<WorkerView>> = context.request(ListWorkers).send_as().await?;
     let is_worker =
         list.workers.iter().any(|worker| worker.id == name) || list.paused_workers.iter().any(|id| id == name);

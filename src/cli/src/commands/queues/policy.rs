@@ -29,11 +29,11 @@ pub struct PolicyArgs {
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_never)]
     delete_after: Option<OptionalDuration>,
     /// Put jobs on hold while they are too large for every known worker [default: false]
-    #[arg(long = "hold-impossible", alias = "bury-impossible", value_name = "true|false")]
+    #[arg(long = "hold-impossible", value_name = "true|false")]
     bury_impossible: Option<bool>,
     /// Shell command to run when a job fails or a scheduled run cannot be submitted. The command receives a report on
     /// standard input. An empty string removes the command [default: none]
-    #[arg(long = "on-failure-run", alias = "on-failure", value_name = "COMMAND", allow_hyphen_values = true)]
+    #[arg(long = "on-failure-run", value_name = "COMMAND", allow_hyphen_values = true)]
     on_failure: Option<String>,
     /// Longest time for which a worker can delay a limit group [default: 1d]
     #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]

@@ -1,20 +1,17 @@
 //! `raftq schedule backfill`: submits a schedule's job for past times.
 
 use raftq_api::{
-    ErrorBody, Release,
     endpoints::{BackfillSchedule, ShowSchedule},
     full::BackfillRequest,
 };
 use raftq_common::clock::Clock;
-use raftq_types::error_code::ErrorCode;
 use serde_json::json;
 
 use crate::{
     context::CliContext,
-    error::{CliError, CliResult, ExitKind},
+    error::{CliResult, ExitKind},
     output::format::pluralize,
     parse::units,
-    requests::legacy,
 };
 
 #[derive(Debug, clap::Args)]
@@ -38,16 +35,6 @@ pub struct BackfillArgs {
 }
 
 pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
-    let rules = legacy::cluster_rules(context).await?;
-    if args.missing && !rules.run_outcomes {
-        let message = legacy::upgrade_message("find the missing runs", Release(14));
-        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
-    }
-    if !rules.runs_own_batches {
-        let message = legacy::upgrade_message("backfill a schedule", Release(13));
-        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
-    }
-
     let now = Clock::system().wall_ms();
     let mut request = BackfillRequest::default();
     request.from = args.from;
@@ -55,7 +42,7 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     request.dry_run = args.dry_run;
     request.missing = args.missing.then_some(true);
     note_time_zone(context, &args.name, request).await;
-    if !args.missing && rules.run_outcomes {
+    if !args.missing {
         note_kept_work(context, &args.name, request).await;
     }
 

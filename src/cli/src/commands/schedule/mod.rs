@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use raftq_api::{
-    ErrorBody, Missed, Overlap, Release, ScheduleListResponse, ScheduleRequest, ScheduleSpec, TakenView,
+    ErrorBody, Missed, Overlap, ScheduleListResponse, ScheduleRequest, ScheduleSpec, TakenView,
     endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule, ShowSchedule},
     full::ScheduleView,
 };
@@ -21,7 +21,6 @@ use crate::{
     parse::units,
     requests::{
         decoded::Decoded,
-        legacy,
         lookup::{self, NameKind},
     },
     spec_args::{SpecArgs, conflict_args::PolicyArg},
@@ -211,11 +210,6 @@ async fn execute(context: &CliContext, command: ScheduleCommand) -> CliResult {
 async fn add(context: &CliContext, args: Box<AddArgs>) -> CliResult {
     context.warn_about_timeout();
     args.spec.warnings().iter().for_each(|remark| context.output.note(remark));
-
-    if matches!(args.overlap, OverlapArg::SkipRun) && !legacy::cluster_rules(context).await?.run_outcomes {
-        let message = legacy::upgrade_message("use --overlap skip-run", Release(14));
-        return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
-    }
 
     let name = args.schedule.clone();
     let replaces = args.replace;

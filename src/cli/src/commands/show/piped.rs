@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// These fields come first, in this order. The remaining fields follow in API order.
-const LEADING_FIELDS: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
+const LEADING_FIELDS: [&str; 7] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by"];
 
 pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     let Some(fields) = job.raw.as_object() else { return Vec::new() };
@@ -33,6 +33,7 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     let shown = first.chain(rest).filter(|(name, value)| is_shown(name, value));
     let mut record: Vec<(&str, String)> =
         shown.map(|(name, value)| (name.as_str(), output::format_cell(name, value))).collect();
+    record.extend(job.wait_messages().into_iter().map(|message| ("wait_reason", message.to_owned())));
 
     for (index, op) in job.ops.iter().enumerate() {
         record.push(("op", headline(index, op)));

@@ -13,7 +13,7 @@ use crate::{
         humanize, restarts,
         vocabulary::{describe_error, state_cell},
     },
-    requests::{job_json::JobJson, legacy},
+    requests::job_json::JobJson,
 };
 
 const COLUMNS: [(&str, ColumnWidth); 5] = [
@@ -169,11 +169,7 @@ fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
 }
 
 fn child_row(child: &ChildSummary) -> Vec<Cell> {
-    let state = child
-        .state
-        .as_ref()
-        .and_then(MaybeKnown::known)
-        .or_else(|| legacy::states::infer(child.status.as_ref()?, child.suspended));
+    let state = child.state.as_ref().and_then(MaybeKnown::known);
     vec![
         format!("  {} {}", child.id, child.name.as_deref().unwrap_or_default()).into(),
         Cell::new("job", Style::Dim),

@@ -21,10 +21,7 @@ use crate::{
         waits,
     },
     parse::units,
-    requests::{
-        job_json::{self, JobJson},
-        states,
-    },
+    requests::{job_json::JobJson, states},
 };
 
 /// The number of lines of a JSON value that are shown without `--all`.
@@ -104,7 +101,7 @@ fn next_step(job: &JobJson, stored_failure: Option<&str>) -> Option<String> {
         Some(JobState::Succeeded) => job.continuation().map(|continuation| format!("raftq show {continuation}")),
         Some(JobState::Retrying) => Some(format!("raftq logs {id}")),
         Some(JobState::Scheduled) => Some(format!("raftq retry {id} starts it now")),
-        Some(JobState::OnHold) if job_json::suspension(job) == Some(Suspension::OnHold) => {
+        Some(JobState::OnHold) if job.known_suspension() == Some(Suspension::OnHold) => {
             Some(format!("raftq unhold {id}"))
         }
         Some(JobState::OnHold | JobState::Waiting) => {

@@ -31,7 +31,7 @@ pub struct StatsArgs {
     #[arg(long, value_name = "hour|day|week|year", num_args = 0..=1, default_missing_value = "hour", conflicts_with = "forget")]
     history: Option<HistoryRange>,
     /// Delete this resource group and its learned resource usage
-    #[arg(long = "reset", alias = "forget", value_name = "RESOURCE_GROUP", value_parser = units::parse_name)]
+    #[arg(long = "reset",  value_name = "RESOURCE_GROUP", value_parser = units::parse_name)]
     forget: Option<String>,
 }
 
@@ -111,15 +111,7 @@ fn describe(stats: &StatsResponse) -> Details {
 
 /// Lists the states that any job is in.
 fn format_states(stats: &StatsResponse) -> String {
-    let count = |state: JobState| match (stats.states.get(state.name()), state) {
-        (Some(count), _) => *count,
-        // Older nodes count only live jobs, by status.
-        (None, JobState::Waiting) => live_count(stats, &JobStatus::WAITING),
-        (None, JobState::Running) => live_count(stats, &JobStatus::LEASED),
-        (None, JobState::Failed) => live_failed_count(stats),
-        (None, JobState::OnHold) => stats.aside,
-        (None, _) => 0,
-    };
+    let count = |state: JobState| stats.states.get(state.name()).copied().unwrap_or(0);
     let states = JobState::ALL.into_iter().filter(|state| count(*state) > 0);
     let counts: Vec<String> = states.map(|state| format!("{} {}", count(state), state.label())).collect();
     if counts.is_empty() { "none".to_owned() } else { counts.join(", ") }

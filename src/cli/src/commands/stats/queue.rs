@@ -1,7 +1,7 @@
 //! `raftq stats -q`: the attempts of one queue over time and by job name.
 
 use raftq_api::{
-    ActivityResponse, ActivitySeries, ActivitySummary, ApiFeature, Percentiles,
+    ActivityResponse, ActivitySeries, ActivitySummary, Percentiles,
     endpoints::{ActivityQuery, ShowActivity},
 };
 
@@ -15,7 +15,6 @@ use crate::{
         humanize,
     },
     parse::units,
-    requests::legacy::explain_missing_route,
 };
 
 const COLUMNS: [(&str, ColumnWidth); 7] = [
@@ -37,10 +36,7 @@ pub async fn show(context: &CliContext, queue: &str, name: Option<&str>, history
     }
 
     let query = ActivityQuery { queue: Some(queue.to_owned()), range: Some(range.name().to_owned()), by: None };
-    let response = context.request(ShowActivity).query(&query).send_decoded().await;
-    let response = response.map_err(|failure| {
-        explain_missing_route(failure, "show the statistics of a queue", ApiFeature::QueueActivity)
-    })?;
+    let response = context.request(ShowActivity).query(&query).send_decoded().await?;
 
     let output = &context.output;
     let activity = match name {

@@ -1,9 +1,8 @@
 //! Fetches the cluster's health. The nodes evaluate it, so the web UI shows the same messages.
 
-use raftq_api::{ClusterStatus, HealthLevel, HealthProblemView, HealthResponse, endpoints::ShowHealth};
+use raftq_api::{ClusterStatus, HealthResponse, endpoints::ShowHealth};
 use raftq_client::{ClientError, PATIENCE_DEFAULT};
-use raftq_types::error_code::ErrorCode;
-use serde_json::{Value, json};
+use serde_json::Value;
 use tokio::time::Instant;
 
 use crate::{context::CliContext, error::CliError};
@@ -18,12 +17,7 @@ pub async fn fetch_health(context: &CliContext, cluster: &ClusterStatus) -> Resu
     {
         return Ok(health);
     }
-    match context.request(ShowHealth).send_json().await {
-        Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == ErrorCode::NotFound) => {
-            Ok(legacy_health(cluster))
-        }
-        response => response,
-    }
+    context.request(ShowHealth).send_json().await
 }
 
 async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Result<Value, ClientError> {
@@ -35,16 +29,6 @@ async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Re
         .send_raw()
         .await?
         .json()
-}
-
-/// Derives a report from the cluster status, because older nodes do not evaluate health.
-fn legacy_health(cluster: &ClusterStatus) -> Value {
-    let text = "The health is unknown, because the nodes run a version that does not report it.";
-    let known = [&cluster.problem, &cluster.clock_problem].into_iter().flatten();
-    let known = known.map(|problem| HealthProblemView::warning("cluster", format!("{problem}.")));
-    let unknown = HealthProblemView::warning("unknown", text.to_owned());
-    let problems: Vec<HealthProblemView> = std::iter::once(unknown).chain(known).collect();
-    json!({ "level": HealthLevel::Warning, "text": text, "problems": problems })
 }
 
 /// Returns a message for each problem, most severe first.
@@ -66,18 +50,9 @@ pub fn health_paragraphs(health: &HealthResponse) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use raftq_api::HealthProblemView;
 
-    #[test]
-    fn older_nodes_are_not_reported_as_healthy() {
-        let cluster =
-            ClusterStatus { clock_problem: Some("node 2 is 9 s ahead".to_owned()), ..ClusterStatus::default() };
-        let health: HealthResponse = serde_json::from_value(legacy_health(&cluster)).unwrap();
-        assert_eq!(health.level, HealthLevel::Warning);
-        let expected =
-            "The health is unknown, because the nodes run a version that does not report it. node 2 is 9 s ahead.";
-        assert_eq!(health_paragraphs(&health), [expected]);
-    }
+    use super::*;
 
     #[test]
     fn join_problems_after_an_error_line_starts_a_paragraph() {

@@ -21,9 +21,8 @@ use raftq_api::{
     endpoints::{
         FailuresQuery, JobListQuery, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
     },
-    full::{FailureGroupView, FailuresResponse, Field, StatsResponse, WorkerView},
+    full::{FailuresResponse, Field, StatsResponse, WorkerView},
 };
-use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
 
 use crate::{
@@ -48,8 +47,6 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of queues with waiting jobs to inspect. Additional queues are only counted.
 const QUEUES_MAX: usize = 6;
-/// How many pages of failed jobs to group. Each covers thousands of jobs.
-const FAILURE_PAGES_MAX: usize = 10;
 /// Each request scans only some of the jobs, so finding the oldest waiting job can take several pages.
 const OLDEST_PAGES_MAX: usize = 5;
 
@@ -193,7 +190,7 @@ async fn fetch_oldest_jobs(context: &CliContext, queues: &QueueList) -> Result<B
 
 /// Returns the queue's name with its oldest waiting job, or with an empty job if none is found.
 async fn fetch_oldest_job(context: &CliContext, queue: String) -> Result<(String, JobJson), CliError> {
-    let fields = [Field::Id, Field::ChangedAt, Field::ReceivedAt, Field::HeldBy, Field::WaitReasons];
+    let fields = [Field::Id, Field::ChangedAt, Field::ReceivedAt, Field::WaitReasons];
     let query = JobListQuery {
         queue: Some(queue.clone()),
         status: Some(JobStatus::Queued.to_string()),
@@ -201,10 +198,11 @@ async fn fetch_oldest_job(context: &CliContext, queue: String) -> Result<(String
         limit: Some(1),
         ..JobListQuery::default()
     };
-    let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
+    let pages = context.list_jobs::<JobJson>(query).take(OLDEST_PAGES_MAX);
+    let mut jobs = pin!(pages.try_filter_map(async |page| Ok(page.into_iter().next())));
 
-    let Some(mut job) = jobs.into_iter().next() else { return Ok((queue, JobJson::default())) };
-    if job.held_by.is_empty() {
+    let Some(mut job) = jobs.try_next().await? else { return Ok((queue, JobJson::default())) };
+    if job.wait_reasons.is_empty() {
         add_busy_slots_reason(context, &mut job).await;
     }
     Ok((queue, job))
@@ -214,10 +212,8 @@ async fn fetch_oldest_job(context: &CliContext, queue: String) -> Result<(String
 /// be hanging. Does nothing if the job has since been claimed.
 async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
     let Ok(response) = context.request(WhyJob(JobId(job.id()))).send().await else { return };
-    // For a ready job, `why` has the released sentence for each wait reason, in the same order.
-    let mut reasons = response.wait_reasons.into_iter().zip(response.why);
-    if let Some((reason, sentence)) = reasons.find(|(reason, _)| matches!(reason.cause, WaitCause::SlotsBusy { .. })) {
-        job.set_wait_reason(sentence);
+    let mut reasons = response.wait_reasons.into_iter();
+    if let Some(reason) = reasons.find(|reason| matches!(reason.cause, WaitCause::SlotsBusy { .. })) {
         job.raw["wait_reasons"] = json!([reason]);
         job.typed.wait_reasons = vec![reason];
     }
@@ -225,16 +221,7 @@ async fn add_busy_slots_reason(context: &CliContext, job: &mut JobJson) {
 
 /// Returns the kinds of failure, and one job per kind with the count in `similar`.
 async fn fetch_failures(context: &CliContext) -> Result<(FailuresResponse, Vec<JobJson>), CliError> {
-    let response = match failures::fetch_groups(context, &FailuresQuery::default()).await {
-        Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::NotFound) => {
-            let jobs = fetch_failures_legacy(context).await?;
-            let groups = jobs.iter().map(legacy_failure_group).collect();
-            let mut report = FailuresResponse::default();
-            report.groups = groups;
-            return Ok((report, jobs));
-        }
-        response => response?.typed,
-    };
+    let response = failures::fetch_groups(context, &FailuresQuery::default()).await?.typed;
 
     let fields = if context.output.is_terminal() { failures::DISPLAYED_FIELDS } else { failures::EXAMPLE_FIELDS };
     let mut jobs = failures::fetch_examples(context, &response.groups, fields).await?;
@@ -244,76 +231,4 @@ async fn fetch_failures(context: &CliContext) -> Result<(FailuresResponse, Vec<J
     }
     jobs.sort_by_key(|job| std::cmp::Reverse(job.similar));
     Ok((response, jobs))
-}
-
-/// Describes the group that `job` represents, for older nodes that do not group failures.
-fn legacy_failure_group(job: &JobJson) -> FailureGroupView {
-    FailureGroupView {
-        count: job.similar.unwrap_or(1),
-        fail_reason: job.typed.fail_reason.clone().unwrap_or_else(|| "unknown cause".to_owned()),
-        exit_code: job.typed.exit_code,
-        example: job.id(),
-        last_at: job.ended_at.or(job.changed_at).unwrap_or_default(),
-        ..Default::default()
-    }
-}
-
-async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<JobJson>, CliError> {
-    // Ops can contain output, so use small pages.
-    let query = JobListQuery {
-        status: Some(JobStatus::join(&[JobStatus::Error, JobStatus::Buried])),
-        similar: Some(1),
-        fields: Some(Field::join(failures::EXAMPLE_FIELDS)),
-        limit: Some(100),
-        ..JobListQuery::default()
-    };
-    Ok(most_frequent(fetch_pages(context, query, FAILURE_PAGES_MAX, usize::MAX).await?))
-}
-
-/// Merges the counts for each kind of failure across pages.
-fn most_frequent(jobs: Vec<JobJson>) -> Vec<JobJson> {
-    let mut kinds: BTreeMap<String, JobJson> = BTreeMap::new();
-    for mut job in jobs {
-        let kind = json!([job.status, job.exit_code, job.fail_reason]).to_string();
-        let before = kinds.get(&kind).and_then(|job| job.similar).unwrap_or(0);
-        let similar = before + job.similar.unwrap_or(1);
-        job.set_similar(Some(similar));
-        kinds.insert(kind, job);
-    }
-    let mut kinds: Vec<JobJson> = kinds.into_values().collect();
-    kinds.sort_by_key(|job| std::cmp::Reverse(job.similar));
-    kinds
-}
-
-/// Reads up to `pages_max` pages and stops early after `enough` jobs.
-async fn fetch_pages(
-    context: &CliContext,
-    query: JobListQuery,
-    pages_max: usize,
-    enough: usize,
-) -> Result<Vec<JobJson>, CliError> {
-    let mut pages = pin!(context.list_jobs(query).take(pages_max));
-    let mut jobs = Vec::new();
-    while jobs.len() < enough
-        && let Some(page) = pages.try_next().await?
-    {
-        jobs.extend(page);
-    }
-    Ok(jobs)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::requests::decoded::sample;
-
-    #[test]
-    fn failures_are_aggregated_and_sorted() {
-        let job = |id: u64, code: u64, similar: u64| -> JobJson {
-            sample(json!({ "id": id, "status": "buried", "exit_code": code, "similar": similar }))
-        };
-        let kinds = most_frequent(vec![job(1, 3, 2), job(2, 7, 4), job(9, 3, 5)]);
-        let kinds: Vec<(u64, u64)> = kinds.iter().map(|job| (job.id(), job.similar.unwrap())).collect();
-        assert_eq!(kinds, [(9, 7), (2, 4)]);
-    }
 }

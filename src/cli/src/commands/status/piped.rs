@@ -108,11 +108,9 @@ fn queue_row(snapshot: &StatusSnapshot, queue: &QueueView, context: RenderContex
 
 /// Why a queue's oldest job waits.
 fn wait_reason(job: &JobRecord) -> Option<String> {
-    match job.wait_reasons.first().map(|reason| &reason.cause) {
-        // The node's message is too long for a column.
-        Some(WaitCause::NoWorker) => Some("no worker takes it".to_owned()),
-        _ => job.held_by.first().cloned(),
-    }
+    let reason = job.wait_reasons.first()?;
+    // The node's message is too long for a column.
+    Some(if reason.cause == WaitCause::NoWorker { "no worker takes it".to_owned() } else { reason.message.clone() })
 }
 
 fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {

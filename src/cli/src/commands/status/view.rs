@@ -51,10 +51,8 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 fn job_summary(snapshot: &StatusSnapshot) -> String {
     let counts = Counts::of_cluster(&snapshot.stats);
     let is_shown = |state: &JobState| match state {
-        JobState::Waiting | JobState::Running => true,
+        JobState::Waiting | JobState::Running | JobState::Failed => true,
         JobState::Succeeded | JobState::Canceled => false,
-        // An older node counts only live jobs, so "0 failed" could contradict the table of failures.
-        JobState::Failed if snapshot.failure_report.groups.is_empty() => true,
         _ => counts.get(*state) > 0,
     };
     let shown = JobState::ALL.into_iter().filter(is_shown);
@@ -191,13 +189,10 @@ mod tests {
                 (
                     "default".to_owned(),
                     sample(
-                        json!({ "id": 20, "changed_at": NOW - 150_000, "held_by": ["all 8 slots are busy"], "wait_reasons": reasons("added_later", "all 8 slots are busy") }),
+                        json!({ "id": 20, "changed_at": NOW - 150_000,  "wait_reasons": reasons("added_later", "all 8 slots are busy") }),
                     ),
                 ),
-                (
-                    "etl".to_owned(),
-                    sample(json!({ "id": 30, "changed_at": NOW - 7_500_000, "held_by": ["its queue is paused"] })),
-                ),
+                ("etl".to_owned(), sample(json!({ "id": 30, "changed_at": NOW - 7_500_000 }))),
                 (
                     "mail".to_owned(),
                     sample(

@@ -33,10 +33,7 @@ use crate::{
     job_output::{self, OutputFilter},
     output::format::pluralize,
     parse::input::InputFile,
-    requests::{
-        batches::{start, start_for_run},
-        legacy,
-    },
+    requests::batches::{start, start_for_run},
     spec_args::{conflict_args::ConflictArgs, warnings::References},
     waiting,
 };
@@ -117,9 +114,7 @@ pub async fn prepare(
     } else if let JobList::Table { input, jobs } = &mut options.jobs
         && options.conflict.once
     {
-        if legacy::cluster_rules(context).await?.source_tables {
-            jobs.source = input.real_path().map(|path| text_digest(&path.to_string_lossy()));
-        }
+        jobs.source = input.real_path().map(|path| text_digest(&path.to_string_lossy()));
         prepared.table = Some(Box::pin(TablePlan::read(context, jobs, options.new_batch, purpose)).await?);
     }
     Ok(prepared)
@@ -127,15 +122,14 @@ pub async fn prepare(
 
 pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let mut prepared = prepare(context, &mut options, Purpose::Submission).await?;
-    let omits_sweep_fields = lacks_sweep_fields(context, &options.jobs).await?;
-    let mut batches = BatchReader { omits_sweep_fields, ..BatchReader::open(&options)? };
+    let mut batches = BatchReader::open(&options)?;
     if let Some(plan) = &mut prepared.keyed {
         if !Box::pin(plan.begin(context)).await? {
             return Ok(ExitKind::Failed);
         }
         batches.keys = options.jobs.sent_positions(plan.rows.len()).map(|position| plan.key_of(position)).collect();
         batches.request_starts = plan.request_starts();
-    } else if options.conflict.once && prepared.table.is_none() && legacy::cluster_rules(context).await?.keyed_rows {
+    } else if options.conflict.once && prepared.table.is_none() {
         batches.plan = Some(ListPlan::new(Some(&options.jobs), Purpose::Submission));
     }
 
@@ -261,17 +255,6 @@ async fn start_empty_batches(context: &CliContext, options: &BulkOptions) -> Res
     Ok(())
 }
 
-/// Returns whether these jobs have an index or parameters that the cluster cannot store.
-async fn lacks_sweep_fields(context: &CliContext, jobs: &JobList) -> Result<bool, CliError> {
-    if !jobs.is_sweep() || legacy::cluster_rules(context).await?.sweeps {
-        return Ok(false);
-    }
-    if matches!(jobs, JobList::Table { .. }) {
-        context.output.note("the cluster runs an earlier version, so it cannot list these jobs by index or parameter");
-    }
-    Ok(true)
-}
-
 /// Validates the flags that all jobs share, so that an invalid flag is reported once instead of once per job.
 fn validate_flags(options: &BulkOptions) -> Result<(), CliError> {
     let mut sample = match &options.jobs {
@@ -341,11 +324,7 @@ struct Batch {
 
 async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
     let Some(earlier) = earlier else { return send(context, fields).await };
-    match send(context, &format!(r#""earlier":{earlier},{fields}"#)).await {
-        // Older nodes do not support `earlier`.
-        Err(failure) if legacy::rejects_field(&failure, "earlier") => send(context, fields).await,
-        answer => answer,
-    }
+    send(context, &format!(r#""earlier":{earlier},{fields}"#)).await
 }
 
 pub async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
@@ -359,8 +338,6 @@ struct BatchReader<'p> {
     jobs: JobReader<'p>,
     atomic: bool,
     once: bool,
-    /// Whether to omit `index` and `params`, which an older cluster rejects.
-    omits_sweep_fields: bool,
     /// With `--key`, the unique key and the revision of each job that is sent.
     keys: Vec<(Arc<str>, String)>,
     /// The positions of the jobs that begin a request.
@@ -387,7 +364,6 @@ impl<'p> BatchReader<'p> {
             jobs,
             atomic,
             once,
-            omits_sweep_fields: false,
             keys: Vec::new(),
             request_starts: BTreeSet::new(),
             count: 0,
@@ -420,10 +396,6 @@ impl<'p> BatchReader<'p> {
                     self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
                     self.groups.add(spec);
                     let mut linked = self.links.resolve(spec, lines.len());
-                    if self.omits_sweep_fields {
-                        linked.index = None;
-                        linked.params = None;
-                    }
 
                     self.options.conflict.apply(&mut linked);
                     if let Some((unique, _)) = self.keys.get(self.count) {
@@ -468,7 +440,6 @@ impl<'p> BatchReader<'p> {
         let environment = self.options.jobs.template().and_then(|template| template.environment.as_ref());
         let environment = environment.map(|environment| format!(r#""environment":{},"#, json!(environment)));
         let environment = environment.unwrap_or_default();
-        // Older nodes do not support `once`.
         let once = if self.once { r#""once":true,"# } else { "" };
         let revisions =
             if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{JobSpec, spec::exec_args::format_command_line};
+use raftq_api::{JobSpec, endpoints::ShowCluster, spec::exec_args::format_command_line};
 use serde_json::json;
 
 use super::{
@@ -15,7 +15,6 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
-    requests::legacy,
     spec_args::{conflict_args::ConflictArgs, placeholders::VARIABLE_PREFIX},
 };
 
@@ -37,7 +36,7 @@ pub async fn print_job(
 
     if let Some(plan) = keyed {
         plan.report(context, None);
-    } else if conflict.once && can_compare(context).await {
+    } else if conflict.once && is_reachable(context).await {
         let mut plan = ListPlan::new(None, Purpose::DryRun);
         plan.add(1, &spec);
         plan.compare(context, false).await?;
@@ -49,8 +48,8 @@ pub async fn print_job(
 }
 
 pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
-    // Only `--key` requires a cluster that can compare jobs.
-    let has_plan = options.keys.is_keyed() || (options.conflict.once && can_compare(context).await);
+    // Only `--key` requires a cluster.
+    let has_plan = options.keys.is_keyed() || (options.conflict.once && is_reachable(context).await);
     if !has_plan {
         bulk::validate(context, &options)?;
         note_count(context, print_list(context, &options.jobs, |_, _| {})?, options.conflict);
@@ -77,9 +76,8 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-async fn can_compare(context: &CliContext) -> bool {
-    let rules = tokio::time::timeout(CLUSTER_WAIT, legacy::cluster_rules(context)).await;
-    matches!(rules, Ok(Ok(rules)) if rules.keyed_rows)
+async fn is_reachable(context: &CliContext) -> bool {
+    matches!(tokio::time::timeout(CLUSTER_WAIT, context.request(ShowCluster).send()).await, Ok(Ok(_)))
 }
 
 fn print_jobs_that_run(context: &CliContext, list: &JobList, plan: &KeyedPlan) -> Result<(), CliError> {

@@ -18,10 +18,10 @@ use super::{
     batch_deps::depends,
     job_reader::JobList,
     keyed::Purpose,
-    legacy_keys::{self, LegacyKeys, legacy_digest},
     plan::{ANY_GROUP, Actions, compare, version_of},
     repair::{self, GROUPS_REPAIRED_MAX},
     reused_jobs::{ReusedJobs, Scope},
+    session_keys::{self, SessionKeys, session_digest},
 };
 use crate::{context::CliContext, error::CliError};
 
@@ -37,9 +37,9 @@ pub struct ListPlan {
     keys: HashSet<Arc<str>>,
     /// The digest of the environment that all lines inherit.
     environment: Option<Inherited>,
-    legacy_environment: Option<Inherited>,
+    session_environment: Option<Inherited>,
     /// The earlier keys of the lines that have not been compared.
-    legacy_keys: LegacyKeys,
+    session_keys: SessionKeys,
 }
 
 /// Returns the unique key that a node would store. `variables` is the digest of the line's environment.
@@ -60,18 +60,18 @@ impl ListPlan {
         Self {
             purpose,
             environment: variables.and_then(environment_digest),
-            legacy_environment: variables.and_then(legacy_digest),
+            session_environment: variables.and_then(session_digest),
             ..Self::default()
         }
     }
 
     pub fn add(&mut self, number: u64, spec: &Spec) {
         let key = stored_key(spec, spec.environment.as_ref().map_or(self.environment, environment_digest));
-        if let Some(digest) = spec.environment.as_ref().map_or(self.legacy_environment, legacy_digest)
-            && let legacy_key = stored_key(spec, Some(digest))
-            && legacy_key != key
+        if let Some(digest) = spec.environment.as_ref().map_or(self.session_environment, session_digest)
+            && let session_key = stored_key(spec, Some(digest))
+            && session_key != key
         {
-            self.legacy_keys.insert(key.clone(), legacy_key);
+            self.session_keys.insert(key.clone(), session_key);
         }
 
         // An invalid key would fail the whole comparison, whereas the submission rejects only its line.
@@ -88,7 +88,7 @@ impl ListPlan {
 
     /// Compares the lines that were added since the last call. `new_batch` is the flag of that name.
     pub async fn compare(&mut self, context: &CliContext, new_batch: bool) -> Result<(), CliError> {
-        let legacy_keys = legacy_keys::in_use(context, std::mem::take(&mut self.legacy_keys)).await?;
+        let session_keys = session_keys::in_use(context, std::mem::take(&mut self.session_keys)).await?;
         let mut request = PlanRequest::default();
         if new_batch {
             request.changed_groups.extend(self.groups().into_iter().cloned());
@@ -96,7 +96,7 @@ impl ListPlan {
 
         let versions = &mut self.versions[self.rows.len()..];
         for version in versions.iter_mut() {
-            if let Some(key) = legacy_keys.get(&version.key) {
+            if let Some(key) = session_keys.get(&version.key) {
                 version.key = key.clone();
             }
         }

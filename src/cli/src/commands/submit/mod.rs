@@ -9,13 +9,12 @@ mod groups;
 mod ignored_settings;
 mod job_reader;
 mod keyed;
-mod legacy_keys;
-mod legacy_plan;
 mod list_plan;
 mod no_worker_warning;
 mod plan;
 mod repair;
 mod reused_jobs;
+mod session_keys;
 mod spec_size;
 mod spec_stream;
 mod table;
@@ -43,7 +42,7 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     job_output,
     parse::input::InputFile,
-    requests::{batches, legacy},
+    requests::batches,
     spec_args::{self, SpecTemplate, conflict_args::ConflictArgs, cwd::resolve_working_dir, warnings::References},
     waiting::{self, ctrl_c::PendingJobs},
 };
@@ -104,7 +103,6 @@ pub struct SubmitArgs {
     #[arg(
         help_heading = "Multiple jobs",
         long = "per-request",
-        alias = "batch",
         value_name = "N",
         default_value_t = 1000,
         value_parser = clap::value_parser!(u32).range(1..=10_000)
@@ -340,9 +338,6 @@ async fn submit_keyed_job(
 async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<SubmitResult, CliError> {
     // Without a retry, a failed job would keep its key and block every nightly submission until someone intervened.
     if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
-        if !legacy::cluster_rules(context).await?.conflict_policies {
-            return legacy::unique_key::submit_or_retry(context, &spec).await;
-        }
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
 

@@ -7,7 +7,7 @@ use raftq_api::{
     near,
 };
 
-use crate::{context::CliContext, requests::legacy::sentences};
+use crate::context::CliContext;
 
 /// Warns only on a terminal, because a program can legitimately submit jobs before its workers start.
 pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>) {
@@ -23,8 +23,7 @@ pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>
 }
 
 fn unserved_warning(queue: &str, job: &JobRecord, pool: &PoolView) -> Option<String> {
-    let is_unserved = job.wait_reasons.iter().any(|reason| reason.cause == WaitCause::NoWorker)
-        || job.held_by.iter().any(|reason| sentences::is_no_worker(reason));
+    let is_unserved = job.wait_reasons.iter().any(|reason| reason.cause == WaitCause::NoWorker);
     if !is_unserved {
         return None;
     }

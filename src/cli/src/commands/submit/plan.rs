@@ -12,11 +12,10 @@ use raftq_types::{
     batch::{BatchNames, resolve_position},
 };
 
-use super::{legacy_plan, repair::list_ids};
+use super::repair::list_ids;
 use crate::{
     context::{CliContext, running_job},
     error::CliError,
-    requests::legacy,
 };
 
 /// The route requires a group, but unique keys are global.
@@ -112,10 +111,6 @@ pub async fn compare(
     rows: &[RowVersion],
     mut request: PlanRequest,
 ) -> Result<PlanResponse, CliError> {
-    if !legacy::cluster_rules(context).await?.keyed_work_converges {
-        return Box::pin(legacy_plan::compare(context, group, rows, request)).await;
-    }
-
     let names = names_of(rows);
     let mut planned = Vec::with_capacity(rows.len());
     loop {

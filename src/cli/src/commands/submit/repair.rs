@@ -18,7 +18,7 @@ use crate::{
     error::CliError,
     output::format::pluralize,
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, job_json::JobJson},
+    requests::job_json::JobJson,
 };
 
 /// The number of IDs that a message lists.
@@ -47,7 +47,7 @@ pub fn is_unsuccessful(job: &JobJson) -> bool {
     matches!(job.state(), Some(JobState::Failed | JobState::Canceled))
 }
 
-/// Reads the current jobs of the group's batch. Returns none if the cluster cannot replace members.
+/// Reads the current jobs of the group's batch.
 pub async fn read_members(
     context: &CliContext,
     group: &str,
@@ -55,10 +55,7 @@ pub async fn read_members(
     fields: &[Field],
 ) -> Result<Vec<JobJson>, CliError> {
     let selection = SelectorArgs { group: Some(group.to_owned()), state: states.to_vec(), ..SelectorArgs::default() };
-    let selection = batches::with_members(context, &selection, Members::Batch).await?;
-    if selection.members.is_none() {
-        return Ok(Vec::new());
-    }
+    let selection = selection.with_members(Members::Batch);
     let query = JobListQuery { fields: Some(Field::join(fields)), ..selection.properties() };
     context.list_jobs(query).try_concat().await
 }

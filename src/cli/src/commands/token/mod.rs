@@ -256,7 +256,7 @@ async fn list(context: &CliContext) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-/// Lists the tokens whose queue scope restricts their role. Older versions gave these tokens more permissions.
+/// Lists the tokens whose queue scope restricts their role.
 fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
     let warnings = [
         (

@@ -15,16 +15,12 @@ use crate::{
     error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, legacy, lookup, resolve_selector, states::Counts},
+    requests::{lookup, resolve_selector, states::Counts},
     waiting::{await_all, wait_for_selected},
 };
 
 /// Waits for the group `name`. `selection` has no IDs or states, but can select a part of the group.
 pub async fn wait_for_group(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
-    if !legacy::cluster_rules(context).await?.group_outcomes {
-        return wait_without_totals(context, name, selection).await;
-    }
-
     let group = match read_group(context, name).await {
         // The totals include every user's jobs, so a token that can read only its own jobs has no access to them.
         Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::Forbidden) => {
@@ -39,7 +35,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         return wait_for_selected(context, &[]).await;
     };
 
-    let selection = &batches::with_members(context, selection, Members::Batch).await?;
+    let selection = &selection.with_members(Members::Batch);
     let is_whole_group = selection.property_count() == 1;
     let finished: &[JobStatus] =
         if is_whole_group { &[JobStatus::Error] } else { &[JobStatus::Error, JobStatus::Canceled] };
@@ -67,10 +63,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
 
 /// Waits for the visible members, and derives the outcome from them.
 async fn wait_without_totals(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
-    let batch = batches::with_members(context, selection, Members::Batch).await?;
-    if batch.members.is_none() {
-        return wait_for_selected(context, &legacy::group::jobs_to_await(context, selection).await?).await;
-    }
+    let batch = selection.with_members(Members::Batch);
 
     let unsuccessful = batch.with_statuses(&[&JobStatus::LIVE[..], &[JobStatus::Error, JobStatus::Canceled]].concat());
     let mut members = resolve_selector::read_jobs(context, &unsuccessful, &[Field::Id, Field::Status]).await?;

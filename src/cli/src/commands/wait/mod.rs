@@ -42,14 +42,7 @@ fn has_default_states(selection: &SelectorArgs) -> bool {
 async fn select_strictly(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
     let purpose = SelectPurpose::StrictWait;
     let names_one_task = selection.unique.is_some() || selection.name.is_some();
-    let Some(ids) = resolve_selector::select_in_cluster(context, selection, purpose).await? else {
-        if names_one_task && has_default_states(selection) && selection.ids.is_empty() {
-            context.output.note(
-                "this node is too old to report a job that finished before the wait began; upgrade it, or wait by ID",
-            );
-        }
-        return resolve_selector::resolve_by_listing(context, selection, purpose).await;
-    };
+    let ids = resolve_selector::resolve_for(context, selection, purpose).await?;
 
     // The cluster selects the newest job of a name or key even if it has finished, so there has never been one.
     if ids.is_empty() && names_one_task && has_default_states(selection) {

@@ -62,11 +62,11 @@ pub struct WorkerArgs {
     #[arg(help_heading = "Capacity", long, value_name = "N", value_parser = units::parse_cores)]
     cores: Option<Cores>,
     /// Memory available to jobs, such as 8G [default: all]
-    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_size)]
-    ram: Option<units::Size>,
+    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    ram: Option<u64>,
     /// Disk space available to jobs, such as 100G [default: all free space]
-    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_size)]
-    disk: Option<units::Size>,
+    #[arg(help_heading = "Capacity", long, value_name = "SIZE", value_parser = units::parse_megabytes)]
+    disk: Option<u64>,
     /// GPUs to assign to jobs: device IDs such as 0,1 or 0-3, or `auto` for all visible devices. Jobs that request no
     /// GPU see none [default: none]
     #[arg(help_heading = "Capacity", long, value_name = "IDS|auto")]
@@ -143,8 +143,8 @@ impl WorkerArgs {
             kinds: self.kinds.clone(),
             slots: self.slots,
             cores: self.cores,
-            ram_mb: self.ram.map(|size| size.megabytes),
-            disk_mb: self.disk.map(|size| size.megabytes),
+            ram_mb: self.ram,
+            disk_mb: self.disk,
             largest_first: self.largest_first,
             start_with_largest: self.start_with_largest,
             gpu_jobs_only: self.gpu_jobs_only,
@@ -175,8 +175,7 @@ pub fn run(global_args: &GlobalArgs, args: WorkerArgs) -> CliResult {
     let shared_ca = if args.run_as.is_some() { renewal::share_ca(&context, supervisor.scratch_root())? } else { None };
 
     let working = async {
-        let sizes = [("--ram", args.ram), ("--disk", args.disk)];
-        let mut warnings: Vec<String> = sizes.into_iter().filter_map(|(flag, size)| size?.warning(flag)).collect();
+        let mut warnings = Vec::new();
         let resources = resources.try_detect(&mut warnings).await;
         match AllocationTime::at_startup().await {
             Ok(allocation) => config.allocation = allocation,

@@ -51,7 +51,7 @@ impl Default for LeaseTable {
             outbox: Vec::new(),
             in_flight: Vec::new(),
             request_max: REQUEST_CALLS_MAX,
-            release_causes: false,
+            release_causes: true,
             rejected_class: None,
             is_congested: false,
             has_declined_all: false,

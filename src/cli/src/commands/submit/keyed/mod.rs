@@ -16,7 +16,7 @@ use std::{
 };
 
 use raftq_api::{
-    ErrorBody, JobId, Release,
+    ErrorBody, JobId,
     endpoints::{ExistingJob, KeyKind, RowAction},
     full::{PlanRequest, PlanResponse, RowPlan},
 };
@@ -24,14 +24,13 @@ use raftq_types::error_code::ErrorCode;
 
 pub use self::list::{KeyedList, Purpose};
 use super::{
-    legacy_plan,
     plan::{Actions, compare, read_dependents},
     repair::Repair,
 };
 use crate::{
     context::{CliContext, running_job},
     error::CliError,
-    requests::{batches, legacy},
+    requests::batches,
 };
 
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -108,12 +107,6 @@ impl KeyedPlan {
             ));
         }
 
-        let rules = legacy::cluster_rules(context).await?;
-        if !rules.keyed_rows {
-            let message = legacy::upgrade_message("use --key", Release(14));
-            return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Invalid.as_str(), message)));
-        }
-
         let mut plan = Self {
             list,
             prunes: keys.prune,
@@ -145,13 +138,11 @@ impl KeyedPlan {
             plan.check_running_jobs_of_runs()?;
             request.changed_groups.extend(plan.new_batches.iter().cloned());
         }
-        if plan.prunes && !rules.keyed_work_converges {
-            plan.leftovers.iter().try_for_each(|(group, jobs)| legacy_plan::check_prune(group, &plan.rows, jobs))?;
-        } else if plan.prunes && plan.list.kind == KeyKind::Pipeline {
+        if plan.prunes && plan.list.kind == KeyKind::Pipeline {
             plan.stranded = plan.find_stranded(context, &first_group).await?;
         }
 
-        if rules.keyed_work_converges && (new_batch || plan.follows_run) {
+        if new_batch || plan.follows_run {
             plan.earlier_callbacks = plan.find_earlier_callbacks(context, &first_group).await?;
         }
 
@@ -392,10 +383,6 @@ impl KeyedPlan {
 
 /// Returns the oldest job that stays, and that can be waiting for the batch of the jobs that leave.
 async fn oldest_waiting_job(context: &CliContext, group: &str, leaving: &[u64]) -> Result<Option<u64>, CliError> {
-    if !legacy::cluster_rules(context).await?.keyed_work_converges {
-        return Ok(None);
-    }
-
     let oldest = leaving.iter().min().map(|id| JobId(*id));
     let dependents = read_dependents(context, group, oldest.as_slice(), KeyKind::Table).await?;
     Ok(dependents.iter().map(|job| job.id.0).find(|id| !leaving.contains(id)))

@@ -21,7 +21,7 @@ use crate::{
     },
     context::CliContext,
     error::CliError,
-    requests::{job_json::JobJson, legacy},
+    requests::job_json::JobJson,
 };
 
 /// The fields that [`TableJobs::continue_batch`] reads.
@@ -57,7 +57,7 @@ impl TableJobs {
         earlier: &mut [EarlierRow],
     ) -> Result<(), CliError> {
         let missing: Vec<&mut EarlierRow> = earlier.iter_mut().filter(|row| row.position.is_none()).collect();
-        if missing.is_empty() || !legacy::cluster_rules(context).await?.source_tables {
+        if missing.is_empty() {
             return Ok(());
         }
 
@@ -138,7 +138,7 @@ impl TableJobs {
             let repetition: &mut u64 = repetitions.entry(stored.values(row)).or_default();
             let identity = RowIdentity { index, repetition: *repetition };
             let key = self.spec_of(&stored, row, identity).ok().and_then(|spec| spec.unique);
-            if ![key.as_deref(), self.legacy_key(&stored, row, identity).as_deref()].contains(&job.unique.as_deref()) {
+            if ![key.as_deref(), self.session_key(&stored, row, identity).as_deref()].contains(&job.unique.as_deref()) {
                 continue;
             }
 

@@ -13,7 +13,7 @@ use super::{Cell, CellValue, Row, Table};
 use crate::{
     commands::submit::{
         keyed::KeyArgs,
-        legacy_keys::{LegacyKeys, legacy_digest},
+        session_keys::{SessionKeys, session_digest},
     },
     context::CliContext,
     error::CliError,
@@ -46,7 +46,7 @@ pub struct TableJobs {
     /// Present if the jobs get unique keys.
     keys: Option<KeyContext>,
     /// The rows whose jobs have keys from an earlier release.
-    pub(super) legacy_keys: LegacyKeys,
+    pub(super) session_keys: SessionKeys,
 }
 
 /// What distinguishes a row besides its values.
@@ -66,7 +66,7 @@ struct KeyContext {
     /// The working directory with all links resolved.
     directory: String,
     inherited: Option<Inherited>,
-    legacy_inherited: Option<Inherited>,
+    session_inherited: Option<Inherited>,
 }
 
 impl TableJobs {
@@ -87,7 +87,7 @@ impl TableJobs {
         let keys = template.spec.unique.is_some().then(|| KeyContext {
             directory,
             inherited: template.environment.as_ref().and_then(|env| inherited(&Json(json!(env).to_string().into()))),
-            legacy_inherited: template.environment.as_ref().and_then(legacy_digest),
+            session_inherited: template.environment.as_ref().and_then(session_digest),
         });
         let jobs = Self {
             template,
@@ -98,7 +98,7 @@ impl TableJobs {
             requests,
             varying_directory,
             keys,
-            legacy_keys: LegacyKeys::new(),
+            session_keys: SessionKeys::new(),
         };
         jobs.check_placeholders()?;
         Ok(jobs)
@@ -130,24 +130,24 @@ impl TableJobs {
         let mut spec = self.spec_of(&self.table, &self.table.rows[position], self.identities[position])?;
         if let Some(row) = self.keyed.get(position) {
             spec.unique = Some(row.unique.clone());
-        } else if let Some(key) = spec.unique.as_ref().and_then(|key| self.legacy_keys.get(key)) {
+        } else if let Some(key) = spec.unique.as_ref().and_then(|key| self.session_keys.get(key)) {
             spec.unique = Some(key.clone());
         }
         Ok(spec)
     }
 
     /// Returns the rows' keys from before 0.14.0, if those differ.
-    pub(super) fn possible_legacy_keys(&self) -> LegacyKeys {
+    pub(super) fn possible_session_keys(&self) -> SessionKeys {
         let rows = self.table.rows.iter().zip(&self.identities);
         let keys = rows.filter_map(|(row, identity)| {
-            let legacy = self.legacy_key(&self.table, row, *identity)?;
-            Some((self.spec_of(&self.table, row, *identity).ok()?.unique?, legacy))
+            let session_key = self.session_key(&self.table, row, *identity)?;
+            Some((self.spec_of(&self.table, row, *identity).ok()?.unique?, session_key))
         });
         keys.collect()
     }
 
-    pub(super) fn legacy_key(&self, table: &Table, row: &Row, identity: RowIdentity) -> Option<Arc<str>> {
-        let digest = self.keys.as_ref()?.legacy_inherited?;
+    pub(super) fn session_key(&self, table: &Table, row: &Row, identity: RowIdentity) -> Option<Arc<str>> {
+        let digest = self.keys.as_ref()?.session_inherited?;
         self.build_spec(table, row, identity, Some(digest)).ok()?.unique
     }
 

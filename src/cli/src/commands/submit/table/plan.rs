@@ -11,14 +11,14 @@ use super::{TableJobs, earlier::EARLIER_FIELDS};
 use crate::{
     commands::submit::{
         keyed::Purpose,
-        legacy_keys,
         plan::{Actions, compare, version_of},
         repair::{self, Repair, list_ids},
+        session_keys,
     },
     context::CliContext,
     error::CliError,
     output::format::pluralize,
-    requests::{job_json::JobJson, legacy},
+    requests::job_json::JobJson,
 };
 
 #[derive(Default)]
@@ -50,21 +50,17 @@ impl TablePlan {
             plan.lacking = lacking;
         }
 
-        // An older cluster cannot compare the rows, so only the results show which of them were kept.
-        let mut actions = vec![RowAction::Add; jobs.count()];
-        if legacy::cluster_rules(context).await?.keyed_rows {
-            jobs.legacy_keys = legacy_keys::in_use(context, jobs.possible_legacy_keys()).await?;
+        jobs.session_keys = session_keys::in_use(context, jobs.possible_session_keys()).await?;
 
-            let mut versions = Vec::with_capacity(jobs.count());
-            for position in 0..jobs.count() {
-                let spec = jobs.spec(position).map_err(CliError::usage)?;
-                let mut version = version_of(spec.unique.unwrap_or_default());
-                version.depends.extend(spec.depends.into_iter().filter(|_| purpose == Purpose::DryRun));
-                versions.push(version);
-            }
-            let rows = compare(context, &plan.group, &versions, PlanRequest::default()).await?.rows;
-            actions = rows.iter().map(|row| row.action).collect();
+        let mut versions = Vec::with_capacity(jobs.count());
+        for position in 0..jobs.count() {
+            let spec = jobs.spec(position).map_err(CliError::usage)?;
+            let mut version = version_of(spec.unique.unwrap_or_default());
+            version.depends.extend(spec.depends.into_iter().filter(|_| purpose == Purpose::DryRun));
+            versions.push(version);
         }
+        let rows = compare(context, &plan.group, &versions, PlanRequest::default()).await?.rows;
+        let mut actions: Vec<RowAction> = rows.iter().map(|row| row.action).collect();
 
         for position in plan.repair.replaced.iter().filter_map(|(_, position)| *position) {
             if actions[position] == RowAction::Add {

@@ -1,4 +1,5 @@
-//! Finds the jobs whose keys were derived before 0.14.0, when more session variables were a part of them.
+//! Finds stored jobs whose derived keys include the variables of a login session, as keys did before 0.14.0. Without
+//! this lookup, `--once` would repeat their work.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -10,15 +11,15 @@ use super::plan::{ANY_GROUP, compare, version_of};
 use crate::{context::CliContext, error::CliError};
 
 /// Maps current keys to their earlier forms.
-pub type LegacyKeys = HashMap<Arc<str>, Arc<str>>;
+pub type SessionKeys = HashMap<Arc<str>, Arc<str>>;
 
 /// Returns `None` if the environment had the same digest as today.
-pub fn legacy_digest(variables: &impl serde::Serialize) -> Option<Inherited> {
+pub fn session_digest(variables: &impl serde::Serialize) -> Option<Inherited> {
     legacy_inherited(&Json(json!(variables).to_string().into()))
 }
 
 /// Keeps the pairs of which only the earlier form has a job.
-pub async fn in_use(context: &CliContext, candidates: LegacyKeys) -> Result<LegacyKeys, CliError> {
+pub async fn in_use(context: &CliContext, candidates: SessionKeys) -> Result<SessionKeys, CliError> {
     if candidates.is_empty() {
         return Ok(candidates);
     }
@@ -27,6 +28,6 @@ pub async fn in_use(context: &CliContext, candidates: LegacyKeys) -> Result<Lega
     let versions: Vec<_> = keys.map(version_of).collect();
     let rows = compare(context, ANY_GROUP, &versions, PlanRequest::default()).await?.rows;
 
-    let used = rows.as_chunks().0.iter().filter(|[current, legacy]| current.id.is_none() && legacy.id.is_some());
-    Ok(used.map(|[current, legacy]| (current.unique.clone(), legacy.unique.clone())).collect())
+    let used = rows.as_chunks().0.iter().filter(|[current, stored]| current.id.is_none() && stored.id.is_some());
+    Ok(used.map(|[current, stored]| (current.unique.clone(), stored.unique.clone())).collect())
 }
