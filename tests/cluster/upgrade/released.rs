@@ -335,7 +335,7 @@ fn finish_reader_of_removed_job(release: &Fixture, session: &Session) {
 fn assert_value_has_place(release: &Fixture, session: &Session) {
     let id = release.job_named("booking");
     session.verb(id, "signals", json!({"name": "undo"}));
-    let replayed = json!({"value": "booked", "place": {"after": 0, "number": 0}});
+    let replayed = json!({"value": "booked", "place": {"after": 0, "number": 0, "count": 1}});
     let new = json!({"value": "undone", "place": {"after": 1, "number": 0}});
 
     report(session, &claim(session, "bookings"), json!({"do": "touch", "log": [replayed, new], "log_seq": 1}));

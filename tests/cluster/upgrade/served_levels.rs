@@ -14,7 +14,7 @@ fn start_with_pin_below_served_levels_fails_and_names_the_pin() {
     node.start_with(&["--init-if-new", "--feature-level-max", &pin]);
 
     assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
-    assert!(node.log().contains(&format!("feature_level_max is {pin}")), "{}", node.log());
+    assert!(node.log().contains(&format!("pin the feature level at {pin} (--feature-level-max")), "{}", node.log());
 }
 
 #[test]

@@ -86,8 +86,8 @@ def read_examples(tree: Path, page: str) -> list[Example]:
 def run_script(tree: Path, walkthrough: Walkthrough, examples: list[Example], program: Path) -> Transcript:
     script = f"set -e\n{walkthrough.setup}\n"
     for number, example in enumerate(examples):
-        # `set -e` alone would ignore a failure on the left of `&&`.
-        script += f'{{\n{walkthrough.adapt(example.command)}\n}} >"$HOME/{number}.out" || exit\n: >"$HOME/{number}.ok"\n'
+        # `set -e` alone would ignore a failure on the left of `&&`. Without the `:`, dash loses a subshell's redirection.
+        script += f'{{ :\n{walkthrough.adapt(example.command)}\n}} >"$HOME/{number}.out" || exit\n: >"$HOME/{number}.ok"\n'
 
     with ExitStack() as stack:
         home = Path(stack.enter_context(tempfile.TemporaryDirectory(ignore_cleanup_errors=True)))
