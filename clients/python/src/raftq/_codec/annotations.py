@@ -94,7 +94,7 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
     if origin is tuple and arguments and arguments[-1] is not ...:
         return FixedTuple([select(argument) for argument in arguments], tuple)
     if origin in COLLECTIONS:
-        return Items(select(arguments[0]) if arguments else Untyped(), COLLECTIONS[origin])
+        return Items(select(arguments[0]) if arguments else Untyped(), origin, COLLECTIONS[origin])
     if origin in MAPPINGS:
         return Dictionary(*map(select, arguments)) if len(arguments) == 2 else Dictionary(Untyped(), Untyped())
     variables = dict(zip(getattr(origin, "__parameters__", ()), map(select, arguments)))

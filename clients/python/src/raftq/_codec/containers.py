@@ -15,9 +15,10 @@ from .records import Record
 
 
 class Items(Converter):
-    """A collection whose items have one type. `build` creates the collection from a list."""
+    """A collection whose items have one type. `build` creates an instance of `declared` from a list."""
 
-    def __init__(self, item: Converter, build: Callable[[list[Any]], Any]) -> None:
+    def __init__(self, item: Converter, declared: type, build: Callable[[list[Any]], Any]) -> None:
+        self._declared = declared
         self._item = item
         self._build = build
 
@@ -28,8 +29,8 @@ class Items(Converter):
         if self._build is not list:
             encoding.needs_annotation = True
 
-        # A tuple can stand in for a list. Most collections are rebuilt with their own class, and need no check.
-        is_list = self._build is list and isinstance(value, (list, tuple))
+        # A list is all that an annotation such as `Iterable` promises. Most others keep their class, and need no check.
+        is_list = self._build is list and isinstance(value, (self._declared, tuple))
         if not (is_list or (type(value) is self._build and not isinstance(value, AbstractSet))):
             rebuilt = self.decode(items)
             if rebuilt != value:
