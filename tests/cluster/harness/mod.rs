@@ -67,9 +67,7 @@ pub use node::Node;
 pub use oracle::Oracle;
 pub use power::SurvivingWrites;
 pub use process::Process;
-pub use releases::{
-    LATEST_RELEASE, LATEST_RELEASE_LEVEL, RELEASE_0_11, RELEASE_0_14, cache_directory, released_program,
-};
+pub use releases::{LATEST_RELEASE, LATEST_RELEASE_LEVEL, cache_directory, released_program};
 pub use session::{Session, scenario, scenarios};
 pub use skip::{Tier, skip, skip_outside_scripts, skip_unless_root};
 pub use small_disk::{SmallDisk, response_table_bytes, table_bytes};

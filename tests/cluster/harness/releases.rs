@@ -1,4 +1,4 @@
-//! Locates the binaries of released versions. Tests never build a release: `scripts/dev/build-released` fills the cache.
+//! Locates the binary of the latest release. Tests never build it: `scripts/dev/build-released` fills the cache.
 
 use std::{env, path::PathBuf};
 
@@ -8,11 +8,6 @@ use super::skip::{Tier, skip};
 pub const LATEST_RELEASE: &str = "c0f1c4f";
 /// The newest feature level of the latest release.
 pub const LATEST_RELEASE_LEVEL: u32 = 15;
-/// The commit of version 0.11.0, the last release without the protocols and fields that 0.12.0 added. Tests of the
-/// fallbacks for such nodes need this release, whichever release is the latest.
-pub const RELEASE_0_11: &str = "44643c4";
-/// The commit of version 0.14.0, the first release with receipts and continuations.
-pub const RELEASE_0_14: &str = "d97d3ad";
 
 /// Returns the cached binary of a release. If the binary is missing, reports the test as skipped and returns `None`.
 pub fn released_program(commit: &str) -> Option<PathBuf> {

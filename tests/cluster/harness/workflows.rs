@@ -4,12 +4,6 @@ use serde_json::{Value, json};
 
 use super::{session::Session, worker::Grant};
 
-/// Claims and starts a job as a worker that supports steps.
-#[track_caller]
-pub fn claim_workflow(session: &Session) -> Grant {
-    session.claim_with(json!({"start": true, "steps": true})).pop().expect("a job is ready")
-}
-
 /// Claims and starts a job as a worker that supports step outcomes.
 #[track_caller]
 pub fn claim_with_outcomes(session: &Session) -> Grant {
