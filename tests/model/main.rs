@@ -4,7 +4,6 @@ mod chunking;
 mod contention;
 mod coverage;
 mod determinism;
-mod downgrades;
 mod encoded_sizes;
 mod features;
 mod harness;

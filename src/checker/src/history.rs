@@ -11,7 +11,6 @@ use std::{
 
 use raftq_types::{
     applied::CommandResponse,
-    feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
@@ -75,8 +74,7 @@ pub enum Operation {
     /// Cancels the job unless it is running.
     Cancel,
     Kick,
-    /// Carries a lower bound on the cluster's feature level, which determines whether a failed job can be put on hold.
-    Bury(FeatureLevel),
+    Bury,
     Delete,
     /// Writes a mark that is unique to this edit into the spec.
     Edit(u64),
@@ -183,28 +181,11 @@ enum JobPhase {
 enum BuryCause {
     Failed,
     OnHold,
-    /// Either cause is possible, because the feature level at the time of the bury is uncertain.
-    Either,
 }
 
 impl JobModel {
     /// Returns the job's state after the call, or `None` if the call could not have had the recorded outcome.
     pub fn step(&self, call: &JobCall) -> Option<Self> {
-        // Since feature level 9, burying a failed job puts it on hold. At earlier levels, the call has no effect.
-        if let (Operation::Bury(level), JobPhase::Buried(cause @ (BuryCause::Failed | BuryCause::Either))) =
-            (call.operation, self.phase)
-        {
-            let is_new = level.rules().failed_jobs_can_be_held;
-            let cause = match call.outcome {
-                Some(CallOutcome::Same) if !is_new => cause,
-                Some(CallOutcome::Same) if cause == BuryCause::Either => BuryCause::OnHold,
-                Some(CallOutcome::Done) => BuryCause::OnHold,
-                None if is_new => BuryCause::OnHold,
-                None => BuryCause::Either,
-                Some(_) => return None,
-            };
-            return Some(Self { phase: JobPhase::Buried(cause), ..*self });
-        }
         let (next, outcome) = self.apply(call.operation)?;
         call.outcome.is_none_or(|known| known == outcome).then_some(next)
     }
@@ -229,9 +210,8 @@ impl JobModel {
             (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
             (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
             (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),
-            (Operation::Bury(level), Waiting) if level.rules().holds => to(Buried(BuryCause::OnHold)),
-            (Operation::Bury(_), Waiting) => to(Buried(BuryCause::Either)),
-            (Operation::Bury(_), Buried(_)) => same(CallOutcome::Same),
+            (Operation::Bury, Waiting | Buried(BuryCause::Failed)) => to(Buried(BuryCause::OnHold)),
+            (Operation::Bury, Buried(BuryCause::OnHold)) => same(CallOutcome::Same),
             (Operation::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, CallOutcome::Done)),
             (Operation::Delete, Waiting | Buried(_) | Success | Canceled) => {
                 Some((Self { phase: Deleted, ..Self::default() }, CallOutcome::Done))
@@ -241,7 +221,7 @@ impl JobModel {
                 | Operation::End(..)
                 | Operation::Cancel
                 | Operation::Kick
-                | Operation::Bury(_)
+                | Operation::Bury
                 | Operation::Delete
                 | Operation::Edit(_),
                 _,
@@ -281,19 +261,18 @@ mod tests {
     };
 
     /// Returns whether two buries of a job buried for `cause` can have these outcomes.
-    fn are_bury_outcomes_possible(cause: BuryCause, level: u32, outcomes: [CallOutcome; 2]) -> bool {
-        let bury = |outcome| JobCall { operation: Operation::Bury(FeatureLevel(level)), outcome: Some(outcome) };
+    fn are_bury_outcomes_possible(cause: BuryCause, outcomes: [CallOutcome; 2]) -> bool {
+        let bury = |outcome| JobCall { operation: Operation::Bury, outcome: Some(outcome) };
         let job = JobModel { phase: JobPhase::Buried(cause), ..JobModel::default() };
         outcomes.into_iter().try_fold(job, |job, outcome| job.step(&bury(outcome))).is_some()
     }
 
     #[test]
     fn bury_changes_failed_job_once_and_buried_job_never() {
-        assert!(are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Same]));
-        assert!(are_bury_outcomes_possible(BuryCause::Failed, 8, [Same, Same]));
-        assert!(!are_bury_outcomes_possible(BuryCause::Failed, 9, [Same, Same]));
-        assert!(!are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Done]));
-        assert!(are_bury_outcomes_possible(BuryCause::OnHold, 9, [Same, Same]));
-        assert!(!are_bury_outcomes_possible(BuryCause::OnHold, 9, [Done, Same]));
+        assert!(are_bury_outcomes_possible(BuryCause::Failed, [Done, Same]));
+        assert!(!are_bury_outcomes_possible(BuryCause::Failed, [Same, Same]));
+        assert!(!are_bury_outcomes_possible(BuryCause::Failed, [Done, Done]));
+        assert!(are_bury_outcomes_possible(BuryCause::OnHold, [Same, Same]));
+        assert!(!are_bury_outcomes_possible(BuryCause::OnHold, [Done, Same]));
     }
 }

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use raftq_types::{
     applied::CommandResponse,
-    feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
@@ -60,7 +59,7 @@ fn history_that_violates_guarantee_is_detected() {
             }),
         ),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Read, Is(Some(Status::Queued)))])),
-        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury(FeatureLevel::NEWEST), Done)])),
+        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury, Done)])),
         ("P6", one_job(&[(Submit, Done), (Edit(1), Done), (Edit(2), Done), (FindMark(1), Done)])),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Edit(1), Done)])),
         (

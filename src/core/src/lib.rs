@@ -88,9 +88,6 @@ pub mod state;
 pub mod testing;
 
 pub use apply::dry_run::{DryRun, Prediction};
-pub use commands::{
-    admin::restore::RestorePoint,
-    legacy::batch_limit::{is_large_batch, rewrite_large_batch},
-};
+pub use commands::admin::restore::RestorePoint;
 pub use rows::live;
 pub use state::{State, access::AccessState, invariants, schedules::Schedules};

@@ -106,7 +106,7 @@ pub enum EntryBody {
     HashVerdict { mark: u64, hashes: Vec<(u64, u128)> },
     /// Activates this feature level, starting with the next entry.
     FeatureLevel(FeatureLevel),
-    /// The version that all members run, or `None` if their versions differ. Requires feature level 6.
+    /// The version that all members run, or `None` if their versions differ.
     Version(Option<Box<str>>),
 }
 

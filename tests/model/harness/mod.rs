@@ -19,6 +19,7 @@ pub mod guarantees;
 pub mod jobs;
 pub mod levels;
 pub mod log;
+pub mod old_commands;
 pub mod random;
 pub mod random_run;
 pub mod reference;

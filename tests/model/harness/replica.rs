@@ -26,6 +26,7 @@ use crate::harness::{
     agreement::{same_memory, short},
     encoded_sizes,
     log::request,
+    old_commands::shape_for_level,
 };
 
 /// The last level of the previous scheduler, from which tests upgrade.
@@ -99,9 +100,9 @@ impl Replica {
         applied.answers.remove(0)
     }
 
-    /// Proposes a command as a node does, without the hints that the feature level does not support.
+    /// Applies a command in the form that a log of the current feature level contains.
     pub fn run(&mut self, mut command: Command) -> CommandResponse {
-        command.downgrade(self.state.level().rules());
+        shape_for_level(&mut command, self.state.level());
         raftq_core::testing::apply_completely(command, |part| self.send(request(part)))
     }
 

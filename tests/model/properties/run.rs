@@ -18,6 +18,7 @@ use super::{
 };
 use crate::harness::{
     agreement::{LogStep, short},
+    old_commands::shape_for_level,
     replica::Replica,
 };
 
@@ -87,7 +88,7 @@ impl Run {
     /// Applies an entry with one request, so that the properties can read the state between any two requests.
     pub fn send_request(&mut self, mut request: CommandRequest) -> CommandResponse {
         let level = self.replica.state.level();
-        request.command.downgrade(level.rules());
+        shape_for_level(&mut request.command, level);
         let predicted = dry_runs::predict(&self.replica, &request);
 
         let entry =

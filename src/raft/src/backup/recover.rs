@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::join_all;
+use futures::future::try_join_all;
 use openraft::{LogIdOptionExt, storage::RaftLogReader};
 use raftq_core::RestorePoint;
 use raftq_types::ids::{JobId, WallMs};
@@ -31,7 +31,7 @@ use crate::{
     membership::{joint_config::NodeList, quorum::is_majority},
     node_core::NodeCore,
     rpc::{
-        message::{RpcKind, StatusReply, StatusRequest},
+        message::{PeerRejection, RpcKind},
         pool::CallError,
     },
     state::{apply::Applier, replica::Replica},
@@ -150,9 +150,10 @@ impl NodeCore {
         }
 
         let others = self.other_members();
-        let requests =
-            others.iter().map(|(&id, member)| async move { Some((id, self.has_newer_log(id, member).await?)) });
-        let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect();
+        let requests = others.iter().map(|(&id, member)| async move {
+            self.has_newer_log(id, member).await.map(|is_newer| Some((id, is_newer?)))
+        });
+        let is_newer: BTreeMap<u64, bool> = try_join_all(requests).await?.into_iter().flatten().collect();
         let running: BTreeSet<u64> = is_newer.keys().copied().chain([self.options.id]).collect();
 
         let membership = self.membership();
@@ -168,17 +169,15 @@ impl NodeCore {
     /// Whether a member's log is more up to date than this node's, by Raft's rule for elections. `None` if the member
     /// does not respond. The applied index would not do: it omits entries that only the lost leader knew to be
     /// committed.
-    async fn has_newer_log(&self, id: u64, member: &Member) -> Option<bool> {
+    async fn has_newer_log(&self, id: u64, member: &Member) -> Result<Option<bool>, RestoreError> {
         let own_last_id = self.log.last_id();
         match self.call_member::<_, Option<LogId>>((id, member), RpcKind::LastLogId, &(), RESPONSE_TIMEOUT).await {
-            Ok(theirs) => Some(theirs > own_last_id),
-            // An older version reports only what it has applied.
-            Err(CallError::Rejected { .. }) => {
-                let status: StatusReply =
-                    self.call_member((id, member), RpcKind::Status, &StatusRequest, RESPONSE_TIMEOUT).await.ok()?;
-                Some(Some(status.applied) > own_last_id.index())
-            }
-            Err(_) => None,
+            Ok(theirs) => Ok(Some(theirs > own_last_id)),
+            // The member is running and may have newer data, so it must not count as lost.
+            Err(CallError::Rejected { refusal: PeerRejection::Failed(reason), .. }) => Err(restore_failed(format!(
+                "node {id} is running, but does not report its log ({reason}); upgrade or stop it"
+            ))),
+            Err(_) => Ok(None),
         }
     }
 

@@ -369,8 +369,7 @@ impl NodeCore {
         space.map(|()| id)
     }
 
-    /// Rejects a new node that cannot reach this process at the leader's address. Older versions cannot run this check
-    /// and are accepted.
+    /// Rejects a new node that cannot reach this process at the leader's address.
     async fn ensure_reachable_from(&self, peer: &str) -> MembershipResult<()> {
         let own = &self.options.peer;
         let probe = self.send_hello(peer, ProbeTarget::At(own.clone())).await;

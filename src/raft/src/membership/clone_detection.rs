@@ -267,17 +267,9 @@ impl NodeCore {
         let addresses: BTreeSet<String> = listed.into_iter().chain([self.options.peer.clone()]).collect();
 
         for address in addresses {
-            let is_clone = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
-                Ok(Ok(reply)) => self.is_clone(&reply.receiver),
-                // This process supports the request, so a rejection comes from another process with an older version.
-                Ok(Err(CallError::Rejected { .. })) => {
-                    let occupant = self.probe(&address, PROBE_TIMEOUT).await;
-                    occupant.is_ok_and(|occupant| occupant.disk == self.identity().disk)
-                }
-                // A node cannot always reach its own external address.
-                Ok(Err(_)) | Err(_) => false,
-            };
-            if is_clone {
+            // A node cannot always reach its own external address, so a failure proves nothing.
+            let reply = timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await;
+            if matches!(reply, Ok(Ok(reply)) if self.is_clone(&reply.receiver)) {
                 return Err(address);
             }
         }

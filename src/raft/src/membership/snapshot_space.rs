@@ -17,7 +17,7 @@ use crate::{
     membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     rpc::{
-        message::{Envelope, PeerRejection, RpcKind, SnapshotSpaceReply, StatusReply, StatusRequest},
+        message::{Envelope, RpcKind, SnapshotSpaceReply},
         pool::{CallError, ConnectionKind, PeerLink},
     },
     snapshot::{SnapshotManager, size::Urgency},
@@ -28,8 +28,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A leader tries to send a snapshot several times per second, so an older record of a blocked transfer is obsolete.
 const BLOCKED_LIFETIME: Duration = Duration::from_secs(5);
-/// Releases up to 0.11.0 save a snapshot to a file before they load it, and exit if their disk fills.
-const OLDER_VERSION_COPIES: u64 = 2;
 
 /// Why a member cannot receive a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -78,19 +76,9 @@ impl SnapshotTransfers {
         link: &Arc<PeerLink>,
         envelope: Envelope,
     ) -> Result<Option<SnapshotObstacle>, CallError> {
-        match link.call(RpcKind::SnapshotSpace, envelope.clone(), &(), RESPONSE_TIMEOUT).await {
-            Ok(SnapshotSpaceReply { available, failure }) => {
-                Ok(self.find_shortage(available, 1).await.or(failure.map(SnapshotObstacle::Failed)))
-            }
-            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
-                let status: StatusReply =
-                    link.call(RpcKind::Status, envelope, &StatusRequest, RESPONSE_TIMEOUT).await?;
-                // A size of zero means that the size is unknown.
-                let available = if status.disk_total == 0 { u64::MAX } else { status.disk_free };
-                Ok(self.find_shortage(available, OLDER_VERSION_COPIES).await)
-            }
-            Err(error) => Err(error),
-        }
+        let SnapshotSpaceReply { available, failure } =
+            link.call(RpcKind::SnapshotSpace, envelope, &(), RESPONSE_TIMEOUT).await?;
+        Ok(self.find_shortage(available).await.or(failure.map(SnapshotObstacle::Failed)))
     }
 
     pub fn mark_blocked(&self, member: u64) {
@@ -102,11 +90,11 @@ impl SnapshotTransfers {
         SendingGuard { transfers: self, member }
     }
 
-    async fn find_shortage(&self, available: u64, copies: u64) -> Option<SnapshotObstacle> {
+    async fn find_shortage(&self, available: u64) -> Option<SnapshotObstacle> {
         let is_any_blocked = lock(&self.states).values().any(|state| state.is_blocked());
         let urgency = if is_any_blocked { Urgency::Blocked } else { Urgency::Warning };
         // If the rows cannot be measured, this node is stopping.
-        let needed = self.snapshots.space_needed_beyond(available, copies, urgency).await.ok()??;
+        let needed = self.snapshots.space_needed_beyond(available, urgency).await.ok()??;
         Some(SnapshotObstacle::NoSpace { needed, available })
     }
 
@@ -152,8 +140,7 @@ impl NodeCore {
         self.ensure_snapshot_fits(id, &self.require_member(id)?).await
     }
 
-    /// Warnings about members that cannot receive a snapshot. A follower reports its own failure, because an older
-    /// leader does not.
+    /// Warnings about members that cannot receive a snapshot. A follower reports only its own failure.
     pub(crate) fn snapshot_warnings(&self) -> Vec<String> {
         if self.own_leadership().is_some() {
             return lock(&self.snapshot_transfers.warnings).values().cloned().collect();
@@ -200,7 +187,7 @@ impl NodeCore {
     async fn snapshot_obstacle(&self, id: u64, member: &Member) -> Option<SnapshotObstacle> {
         let transfers = &self.snapshot_transfers;
         if id == self.options.id {
-            return transfers.find_shortage(self.snapshot_receiver.available_bytes(), 1).await;
+            return transfers.find_shortage(self.snapshot_receiver.available_bytes()).await;
         }
         // A snapshot in progress already occupies a part of the space that it needs.
         if transfers.is_sending(id) {

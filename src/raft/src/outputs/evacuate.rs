@@ -72,7 +72,6 @@ impl NodeCore {
             Some(Err(CallError::Timeout { .. })) => {
                 return Err(MembershipError::Deadline("the node did not copy its output"));
             }
-            Some(Err(CallError::Rejected { .. })) => "runs a version that cannot copy output",
             Some(Err(_)) | None => "is not responding",
         };
         Ok(Some(unreplicated_output_warning(leaving, reason)))

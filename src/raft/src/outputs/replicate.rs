@@ -8,8 +8,7 @@ use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 use futures::future::join_all;
 use raftq_output::{
-    AttemptId, AttemptInventory, ChunkOrigin, CorruptSegment, DueAttempt, Inventory, IoClass, OutputChunk,
-    ReplicaCapacity, Stream, StreamInventory, UploadChunk,
+    AttemptId, AttemptInventory, ChunkOrigin, CorruptSegment, DueAttempt, Inventory, IoClass, OutputChunk, UploadChunk,
 };
 use tokio::time::{Instant, sleep};
 
@@ -40,8 +39,6 @@ const REPAIR_CHUNK_BYTES: u64 = 1 << 18;
 const DOWNTIME_MAX: Duration = Duration::from_secs(30);
 /// A member that rejects this many copies gets no more in the same batch.
 const REJECTIONS_MAX: u32 = 3;
-/// Older versions do not report their capacity.
-const UNKNOWN_CAPACITY: ReplicaCapacity = ReplicaCapacity { free_bytes: u64::MAX, oldest_ms: None, expired_ms: 0 };
 
 /// The result of one batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -220,50 +217,7 @@ impl NodeCore {
         timeout: Duration,
     ) -> Result<Inventory, CallError> {
         let request = InventoryRequest { runs: runs.to_vec() };
-        match self.call_member::<_, Inventory>(peer, RpcKind::OutputInventory, &request, timeout).await {
-            // An older version rejects the topic.
-            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
-                self.probe_inventory(peer, runs).await
-            }
-            inventory => inventory,
-        }
-    }
-
-    /// Builds an inventory from one lookup per range, which older versions support.
-    async fn probe_inventory(&self, peer: (u64, &Member), runs: &[AttemptId]) -> Result<Inventory, CallError> {
-        let deadline = Instant::now() + BATCH_TIME;
-        let mut holdings = Vec::new();
-        for &run in runs {
-            let stdout = self.probe_stream(peer, run, Stream::Stdout).await?;
-            let stderr = self.probe_stream(peer, run, Stream::Stderr).await?;
-            holdings.push(AttemptInventory { stdout, stderr, has_corrupt_segments: false });
-            if Instant::now() > deadline {
-                break;
-            }
-        }
-        Ok(Inventory { holdings, capacity: UNKNOWN_CAPACITY })
-    }
-
-    async fn probe_stream(
-        &self,
-        peer: (u64, &Member),
-        run: AttemptId,
-        stream: Stream,
-    ) -> Result<StreamInventory, CallError> {
-        let mut inventory = StreamInventory::default();
-        let mut from = 0;
-        loop {
-            // Only the bounds of the next range matter, so the request asks for no bytes.
-            let request = OutputRequest { run, stream, from, most: 0 };
-            let chunk: Option<OutputChunk> = self.call_member(peer, RpcKind::Output, &request, REQUEST_TIMEOUT).await?;
-            let Some(chunk) = chunk.filter(|chunk| chunk.whole_to > from) else { return Ok(inventory) };
-
-            inventory.ranges.push((chunk.begins, chunk.whole_to));
-            if chunk.whole_to >= chunk.end {
-                return Ok(inventory);
-            }
-            from = chunk.whole_to;
-        }
+        self.call_member(peer, RpcKind::OutputInventory, &request, timeout).await
     }
 
     /// Copies a run to the first target that accepts it, and returns that member. `position` is its index in the batch.

@@ -22,7 +22,7 @@ pub struct RpcHeader {
     pub topic: RpcKind,
 }
 
-/// The kind of a request.
+/// The kind of a request. The position of a variant is its number on the wire, so only append variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RpcKind {
     Append,
@@ -36,45 +36,33 @@ pub enum RpcKind {
     Invite,
     Removed,
     Propose,
-    /// The first release does not support this topic and rejects it as undecodable.
     Leave,
-    /// Has the same compatibility as [`Self::Leave`].
     Level,
-    /// Releases up to a4ce49b reject this topic.
     Rows,
-    /// Releases up to a4ce49b reject this topic.
     Introduce,
-    /// Sent only to members that support feature level 6.
     Version,
-    /// Requires feature level 7.
     HasFile,
-    /// Releases up to a4ce49b do not support this topic and reject it as undecodable.
     Output,
-    /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_output::UploadChunk`],
-    /// and the response is the offset of the first byte that the receiver is missing.
+    /// The request is a [`raftq_output::UploadChunk`], and the response is the offset of the first byte that the
+    /// receiver is missing.
     KeepOutput,
-    /// Releases up to a4ce49b do not support this topic and reject it as undecodable.
     Departure,
-    /// Has the same compatibility as [`Self::Departure`].
     DateOutput,
-    /// Releases up to cc494421 reject this topic. The sender then falls back to [`Self::Output`].
     OutputInventory,
-    /// Requests the ID of the member's last log entry. Releases up to cc494421 reject this topic.
+    /// Requests the ID of the member's last log entry.
     LastLogId,
-    /// Sent only to members that support [`Self::OutputInventory`].
     OutputSpace,
-    /// Requests a [`SnapshotSpaceReply`]. Releases up to 0.11.0 reject this topic.
+    /// Requests a [`SnapshotSpaceReply`].
     SnapshotSpace,
     /// Asks the receiver to read further requests on this connection before it has responded to the earlier ones.
-    /// Releases up to 0.11.0 reject this topic, and are then sent one request at a time.
     Pipeline,
-    /// Requests a [`raftq_common::tls::CertificateReport`]. Releases up to 0.12.0 reject this topic.
+    /// Requests a [`raftq_common::tls::CertificateReport`].
     Certificates,
-    /// Offers a newer [`raftq_common::tls::Keyring`]. Sent only to members that support [`Self::Certificates`].
+    /// Offers a newer [`raftq_common::tls::Keyring`].
     Keyring,
-    /// Requests a ticket for one request from the admin socket. Releases up to 0.13.0 reject this topic.
+    /// Requests a ticket for one request from the admin socket.
     AdminTicket,
-    /// Asks a node of any cluster from which cluster it was restored. Releases up to 0.14.0 reject this topic.
+    /// Asks a node of any cluster from which cluster it was restored.
     Predecessor,
 }
 

@@ -1,8 +1,8 @@
 //! Loads a snapshot from a peer into a new store while it arrives, without filling the disk.
 //!
-//! The leader sends a snapshot only if it should fit, but the disk can fill for other reasons, and older leaders do not
-//! check. The receiver therefore watches the free space, evicts command output if necessary, and gives up while the log
-//! still has room. It then pauses, because an older leader would send the whole state again at once.
+//! The leader sends a snapshot only if it should fit, but the disk can fill for other reasons. The receiver therefore
+//! watches the free space, evicts command output if necessary, and gives up while the log still has room. It then
+//! pauses, and the leader waits for the end of the pause before it sends the whole state again.
 
 use std::{
     io::{self, Read},
@@ -17,7 +17,7 @@ use raftq_common::os::disk::disk_space;
 use raftq_output::OutputStore;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, mpsc},
-    time::{Instant, sleep},
+    time::Instant,
 };
 
 use super::{SnapshotManager, SnapshotSource, file::SnapshotError, size::margin, staged::StagedState};
@@ -28,8 +28,6 @@ const CHECK_BYTES: u64 = 1 << 20;
 /// The pause after a failure. It doubles with each further failure, and ends early if the disk gains space.
 const PAUSE_MIN: Duration = Duration::from_secs(5);
 const PAUSE_MAX: Duration = Duration::from_secs(300);
-/// During a pause, a transfer is held for this long before it is rejected, which slows down an older leader's retries.
-const REJECTION_DELAY: Duration = Duration::from_secs(5);
 
 pub struct SnapshotReceiver {
     snapshots: Arc<SnapshotManager>,
@@ -101,9 +99,6 @@ impl SnapshotReceiver {
 
         let previous = self.lock_failure().clone();
         if let Some(failure) = previous.as_ref().filter(|failure| failure.blocks_retry(available)) {
-            // The delay must not hold up another transfer.
-            drop(slot);
-            sleep(REJECTION_DELAY).await;
             return Err(io::Error::other(failure.cause.clone()));
         }
 

@@ -37,17 +37,12 @@ pub fn margin(bytes: u64) -> u64 {
 }
 
 impl SnapshotManager {
-    /// Returns the space that a receiver needs for this many `copies` of a snapshot, if that is more than `available`.
+    /// Returns the space that a receiver needs for a snapshot, if that is more than `available`.
     ///
     /// # Errors
     /// The rows are unreadable, or the node is stopping.
-    pub async fn space_needed_beyond(
-        self: &Arc<Self>,
-        available: u64,
-        copies: u64,
-        urgency: Urgency,
-    ) -> io::Result<Option<u64>> {
-        let excessive = |bytes: u64| Some(bytes * copies + margin(bytes)).filter(|needed| *needed > available);
+    pub async fn space_needed_beyond(self: &Arc<Self>, available: u64, urgency: Urgency) -> io::Result<Option<u64>> {
+        let excessive = |bytes: u64| Some(bytes + margin(bytes)).filter(|needed| *needed > available);
         let stored_bytes = self.replica.store().stored_bytes();
         if excessive(stored_bytes).is_none() {
             return Ok(None);

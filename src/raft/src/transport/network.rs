@@ -126,7 +126,7 @@ impl RaftClientFactory {
             cluster: Arc::clone(&self.cluster),
             link: Arc::clone(&link),
             vote_link: self.peers.link(&member.peer, ConnectionKind::Vote),
-            appends: AppendStream::new(link, self.last_index.clone(), self.stall_timeout, Arc::clone(&self.followers)),
+            appends: AppendStream::new(link, self.last_index.clone(), self.stall_timeout),
             followers: Arc::clone(&self.followers),
             fastest_heartbeat: Duration::MAX,
             last_index: self.last_index.clone(),

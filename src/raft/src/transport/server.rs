@@ -277,8 +277,7 @@ async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerSe
         Ok(head) => head,
         Err(refusal) => {
             if refusal.is_from_wrong_node() {
-                // An older sender would reuse this connection forever, even if the intended node's hostname now
-                // resolves elsewhere.
+                // The intended node's hostname may now resolve elsewhere, so the sender must reconnect.
                 body.after_response = AfterResponse::Close;
             }
             return encode_response::<()>(&Err(refusal));

@@ -1,18 +1,14 @@
-//! What the rest of the system must know about a command without applying it: its name, the permission and the feature
-//! rule that it requires, and how much it stores.
+//! What the rest of the system must know about a command without applying it: its name, the permission that it
+//! requires, and how much it stores.
 //!
-//! No match in this file has a wildcard arm, so a new variant does not compile until all four questions are answered.
+//! No match in this file has a wildcard arm, so a new variant does not compile until all three questions are answered.
 
 use std::{slice, sync::Arc};
 
 use super::workflow::NewSteps;
 use crate::{
-    access::{AuthMode, Role, permissions::AccessAction},
-    command::{
-        CancelHow, Claim, Command, JoinChange, LeaseAction, LeaseActionModifier, LeaseItem, NewLogEntry, PolicyChange,
-        ScheduleChange, TokenChange, WorkerChange,
-    },
-    feature_level::Rules,
+    access::permissions::AccessAction,
+    command::{Claim, Command, LeaseAction, LeaseActionModifier, LeaseItem, NewLogEntry, ScheduleChange, WorkerChange},
     job::workflow::value_bytes,
 };
 
@@ -31,17 +27,7 @@ pub struct CommandFacts<'a> {
     /// The queues that the command lists explicitly, all of which a token must reach. Objects referenced by ID are
     /// checked at lookup, and the queue of a new job is checked with that job.
     pub queues: &'a [Arc<str>],
-    /// The rule without which an older member could not decode the command. The command's jobs, claim and lease calls
-    /// can require further rules ([`Command::check_level`]).
-    pub rule: Option<RequiredRule>,
     pub disk: DiskClass,
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct RequiredRule {
-    pub is_active: fn(&Rules) -> bool,
-    /// What the rejection calls the missing feature.
-    pub feature: &'static str,
 }
 
 /// How much a command adds to the stored state, which decides whether it is accepted when the disks fill up.
@@ -61,10 +47,8 @@ impl Command {
         use DiskClass::{Large, Negligible, Small};
 
         match self {
-            Self::Submit { .. } => facts("submit", Submit, Large),
-            Self::SubmitOnce { .. } => facts("submit", Submit, Large).requires(|rules| rules.submit_once, "once"),
-            Self::SubmitAgain { .. } => {
-                facts("submit", Submit, Large).requires(|rules| rules.list_replacement, "this command")
+            Self::Submit { .. } | Self::SubmitOnce { .. } | Self::SubmitAgain { .. } | Self::StartBatch { .. } => {
+                facts("submit", Submit, Large)
             }
             Self::Environment { .. } => facts(SETTINGS, Submit, Large),
 
@@ -72,85 +56,48 @@ impl Command {
             Self::Leases { items, claim } => leases_facts(items, claim.as_ref()),
             Self::Worker(change) => change.facts(),
 
-            Self::Cancel { how: CancelHow::Force, .. } => {
-                facts("cancel", ChangeJobs, Negligible).requires(|rules| rules.step_outcomes, "force")
-            }
             Self::Cancel { .. } => facts("cancel", ChangeJobs, Negligible),
-            Self::Kick { .. } => facts("kick", ChangeJobs, Small),
-            Self::RetryFrom { .. } => {
-                facts("kick", ChangeJobs, Small).requires(|rules| rules.step_outcomes, "from_step")
-            }
+            Self::Kick { .. } | Self::RetryFrom { .. } => facts("kick", ChangeJobs, Small),
             Self::Bury { .. } => facts("bury", ChangeJobs, Negligible),
             Self::Priority { .. } => facts("priority", ChangeJobs, Negligible),
             Self::Archive { .. } => facts("archive", ChangeJobs, Negligible),
             Self::Autoarchive(_) => facts("archive", OperateAll, Negligible),
             Self::Delete { .. } => facts("delete", ChangeJobs, Negligible),
-            Self::Edit { .. } => facts("edit", ChangeJobs, Large),
-            Self::EditNeeds { .. } => {
-                facts("edit", ChangeJobs, Large).requires(|rules| rules.explicit_needs_edits, "this command")
+            Self::Edit { .. } | Self::EditNeeds { .. } => facts("edit", ChangeJobs, Large),
+            Self::Signal { signal, .. } | Self::SignalByKey { signal, job: None, .. } => {
+                facts("signal", ChangeJobs, payload_class(value_bytes(signal.value.as_ref())))
             }
-            Self::Signal { signal, .. } => {
-                let disk = payload_class(value_bytes(signal.value.as_ref()));
-                facts("signal", ChangeJobs, disk).requires(|rules| rules.workflows, "a signal")
-            }
-            Self::SignalByKey { signal, job, .. } => {
-                let disk = if job.is_some() { Large } else { payload_class(value_bytes(signal.value.as_ref())) };
-                facts("signal", ChangeJobs, disk).requires(|rules| rules.step_outcomes, "a signal by unique key")
-            }
-            Self::EndBatch { .. } => {
-                facts("reset", ChangeJobs, Negligible).requires(|rules| rules.batches, "resetting a group")
-            }
-            Self::StartBatch { .. } => {
-                facts("submit", Submit, Large).requires(|rules| rules.runs_own_batches, "starting a batch")
-            }
-            Self::ReplaceMembers { .. } => {
-                facts("replace", ChangeJobs, Small).requires(|rules| rules.successors_take_places, "replacing members")
-            }
-            Self::ReplaceMembersFromJob { .. } => facts("replace", ChangeJobs, Small)
-                .requires(|rules| rules.keyed_work_converges, "pruning an earlier run"),
+            Self::SignalByKey { job: Some(_), .. } => facts("signal", ChangeJobs, Large),
+            Self::EndBatch { .. } => facts("reset", ChangeJobs, Negligible),
+            Self::ReplaceMembers { .. } | Self::ReplaceMembersFromJob { .. } => facts("replace", ChangeJobs, Small),
             Self::Schedule(change) => change.facts(),
             // The queues that a deploy needs depend on what it replaces, so the command checks them.
-            Self::Deploy(_) => facts("deploy", Operate, Large).requires(|rules| rules.applications, "a deploy"),
-            Self::DeployWithQueues(..) => facts("deploy", AccessAction::Administer, Large)
-                .requires(|rules| rules.declared_queues, "a deploy with queues"),
+            Self::Deploy(_) => facts("deploy", Operate, Large),
+            Self::DeployWithQueues(..) => facts("deploy", AccessAction::Administer, Large),
 
-            Self::Pause { queue, .. } => pause_facts(queue.as_ref()),
-            Self::PauseFor { queue, .. } => pause_facts(queue.as_ref()).requires(|rules| rules.timed_pauses, "for_ms"),
-            Self::PauseWorker { .. } => setting(AdministerAll).requires(|rules| rules.worker_controls, "this command"),
-            Self::PauseDevices { .. } => setting(AdministerAll).requires(|rules| rules.devices, "gpus"),
-            Self::Drain { .. } | Self::Pool(_) => setting(AdministerAll),
-            Self::Limit { .. } | Self::Forget { .. } => setting(OperateAll),
-            Self::EditLimit { .. } => setting(OperateAll).requires(|rules| rules.rate_limits, "a rate limit"),
-            Self::ForgetQueue { queue } => setting(Operate).in_queues(slice::from_ref(queue)),
-            Self::Fair { queue, .. } => {
-                setting(Operate).in_queues(slice::from_ref(queue)).requires(|rules| rules.tenants, "fair")
+            Self::Pause { queue, .. } | Self::PauseFor { queue, .. } => pause_facts(queue.as_ref()),
+            Self::Limit { .. } | Self::Forget { .. } | Self::EditLimit { .. } => setting(OperateAll),
+            Self::ForgetQueue { queue } | Self::Fair { queue, .. } => {
+                setting(Operate).in_queues(slice::from_ref(queue))
             }
-            Self::Retention { queue, .. } => setting(AccessAction::Administer)
-                .in_queues(slice::from_ref(queue))
-                .requires(|rules| rules.queue_retention, "retention per queue"),
-            Self::Policy(change) => policy_facts(change, setting(AdministerAll)),
-            Self::PolicyAndFailureCommand(change, _) => {
-                policy_facts(change, setting(AdministerAll).requires(|rules| rules.failure_hooks, "on_failure_run"))
-            }
-            Self::Token(change) => change.facts(),
-            Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
-                setting(AdministerAll).requires(|rules| rules.command_isolation, "this mode")
-            }
-            Self::AuthMode(_) => setting(AdministerAll).requires(|rules| rules.tokens, "tokens"),
+            Self::Retention { queue, .. } => setting(AccessAction::Administer).in_queues(slice::from_ref(queue)),
+            Self::PauseWorker { .. }
+            | Self::PauseDevices { .. }
+            | Self::Drain { .. }
+            | Self::Pool(_)
+            | Self::Policy(_)
+            | Self::PolicyAndFailureCommand(..)
+            | Self::Token(_)
+            | Self::AuthMode(_) => setting(AdministerAll),
 
             // The leader proposes these commands itself, without a token.
             Self::Tick { .. } => facts("tick", AdministerAll, Negligible),
-            Self::Tell(_) => {
-                facts(SETTINGS, AdministerAll, Large).requires(|rules| rules.failure_hooks, "on_failure_run")
-            }
+            Self::Tell(_) => facts(SETTINGS, AdministerAll, Large),
 
-            Self::Chunk { command, .. } | Self::IfVersion { command, .. } => {
-                CommandFacts { rule: None, ..command.facts() }
-            }
-            Self::As(_, command) => command.facts().requires(|rules| rules.tokens, "tokens"),
-            Self::Anonymous(command) => {
-                command.facts().requires(|rules| rules.anonymous_requests_are_rejected, "this command")
-            }
+            Self::Chunk { command, .. }
+            | Self::IfVersion { command, .. }
+            | Self::As(_, command)
+            | Self::Anonymous(command) => command.facts(),
         }
     }
 }
@@ -193,12 +140,14 @@ impl LeaseAction {
 impl WorkerChange {
     fn facts(&self) -> CommandFacts<'_> {
         match self {
-            Self::Put { .. } | Self::Serving { .. } | Self::Remove { .. } => setting(AccessAction::Work),
+            Self::Put { .. }
+            | Self::Serving { .. }
+            | Self::Remove { .. }
+            | Self::Evict { .. }
+            | Self::EvictInstance { .. } => setting(AccessAction::Work),
             Self::Register(registration) if registration.ttl_ms.is_some() => setting(AccessAction::Work),
             // Only a pool's registration never expires.
             Self::Register(_) | Self::Pool { .. } => setting(AccessAction::AdministerAll),
-            Self::Evict { .. } => setting(AccessAction::Work).requires(|rules| rules.worker_controls, "this command"),
-            Self::EvictInstance { .. } => setting(AccessAction::Work).requires(|rules| rules.instances, "instance"),
         }
     }
 }
@@ -208,41 +157,12 @@ impl ScheduleChange {
     fn facts(&self) -> CommandFacts<'_> {
         let schedule = |action, disk| facts("schedule", action, disk);
         match self {
-            Self::Put { definition, .. } => {
+            Self::Put { definition, .. } | Self::PutUnlessDeployed { definition, .. } => {
                 schedule(AccessAction::Operate, DiskClass::Large).in_queues(slice::from_ref(&definition.spec.queue))
             }
-            Self::PutUnlessDeployed { definition, .. } => schedule(AccessAction::Operate, DiskClass::Large)
-                .in_queues(slice::from_ref(&definition.spec.queue))
-                .requires(|rules| rules.applications, "unless_deployed"),
-            Self::Run { .. } => schedule(AccessAction::Operate, DiskClass::Large),
-            Self::Backfill { .. } => {
-                schedule(AccessAction::Operate, DiskClass::Large).requires(|rules| rules.runs_own_batches, "a backfill")
-            }
+            Self::Run { .. } | Self::Backfill { .. } => schedule(AccessAction::Operate, DiskClass::Large),
             Self::Remove { .. } | Self::Pause { .. } => schedule(AccessAction::Operate, DiskClass::Negligible),
             Self::Advance(_) => schedule(AccessAction::AdministerAll, DiskClass::Large),
-        }
-    }
-}
-
-impl TokenChange {
-    fn facts(&self) -> CommandFacts<'_> {
-        let facts = setting(AccessAction::AdministerAll);
-        let roles = match self {
-            Self::Edit { edit, .. } if edit.tenant.is_some() => {
-                return facts.requires(|rules| rules.token_tenants, "tenant");
-            }
-            Self::Join(change) if matches!(**change, JoinChange::CreateRestrictedJoinToken { .. }) => {
-                return facts.requires(|rules| rules.replaceable_workers, "queues");
-            }
-            Self::Join(_) => return facts.requires(|rules| rules.join_tokens, "join tokens"),
-            Self::Edit { edit, .. } => edit.roles,
-            Self::Create { token, .. } => Some(token.roles),
-            Self::Revoke { .. } | Self::Expire { .. } | Self::Forget { .. } => None,
-        };
-        if roles.is_some_and(|roles| roles.granted().any(|role| role == Role::Backup)) {
-            facts.requires(|rules| rules.backup_role, "the role backup")
-        } else {
-            facts.requires(|rules| rules.tokens, "tokens")
         }
     }
 }
@@ -251,14 +171,10 @@ impl<'a> CommandFacts<'a> {
     fn in_queues(self, queues: &'a [Arc<str>]) -> Self {
         Self { queues, ..self }
     }
-
-    fn requires(self, is_active: fn(&Rules) -> bool, feature: &'static str) -> Self {
-        Self { rule: Some(RequiredRule { is_active, feature }), ..self }
-    }
 }
 
 fn facts(name: &'static str, action: AccessAction, disk: DiskClass) -> CommandFacts<'static> {
-    CommandFacts { name, action, queues: &[], rule: None, disk }
+    CommandFacts { name, action, queues: &[], disk }
 }
 
 fn setting(action: AccessAction) -> CommandFacts<'static> {
@@ -279,14 +195,6 @@ fn pause_facts(queue: Option<&Arc<str>>) -> CommandFacts<'_> {
     match queue {
         Some(queue) => setting(AccessAction::Operate).in_queues(slice::from_ref(queue)),
         None => setting(AccessAction::AdministerAll),
-    }
-}
-
-/// The rule for the limit delay is newer than the rule of either policy command, and replaces it.
-fn policy_facts(change: &PolicyChange, facts: CommandFacts<'static>) -> CommandFacts<'static> {
-    match change.limit_delay_max_ms {
-        Some(_) => facts.requires(|rules| rules.limit_delays_are_capped, "limit_delay_max_ms"),
-        None => facts,
     }
 }
 

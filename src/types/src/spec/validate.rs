@@ -66,27 +66,6 @@ impl Spec {
         require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
     }
 
-    /// Drops the origin, the fields of a table's row and the time limits of commands if an older member could not decode
-    /// them. The job runs the same without them, and the runner still enforces the limits.
-    pub fn downgrade(spec: &mut Arc<Self>, rules: &Rules) {
-        if !rules.sweeps && (spec.index.is_some() || spec.params.is_some()) {
-            let spec = Arc::make_mut(spec);
-            spec.index = None;
-            spec.params = None;
-        }
-        if !rules.source_tables && spec.table.is_some() {
-            Arc::make_mut(spec).table = None;
-        }
-        if !rules.batches && spec.origin.is_some() {
-            Arc::make_mut(spec).origin = None;
-        }
-        if !rules.enforced_stops && !spec.policy.time_limits_ms.is_empty() {
-            let mut limits = spec.policy.time_limits_ms.clone();
-            limits.retain(|op, _| !spec.runs_command(*op));
-            Arc::make_mut(spec).policy.time_limits_ms = limits;
-        }
-    }
-
     fn runs_command(&self, op: u32) -> bool {
         self.ops.get(op as usize).is_some_and(|op| is_command(&op.kind))
     }

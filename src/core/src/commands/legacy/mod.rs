@@ -2,7 +2,6 @@
 //! run alongside older members during an upgrade. Do not correct their behavior.
 
 pub mod archive;
-pub mod batch_limit;
 pub mod cardinality;
 pub mod claim;
 pub mod kick;

@@ -155,7 +155,7 @@ fn child_error(position: usize, rejection: Refusal) -> Refusal {
 }
 
 /// Returns the most recent reasons of a live job.
-pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(keys::Reason) -> Option<Reason>) -> Vec<Reason> {
+fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(keys::Reason) -> Option<Reason>) -> Vec<Reason> {
     let mut reasons = spec.reasons.clone();
     reasons.extend(job.reason_slots().filter_map(|slot| read(keys::Reason(job.id, slot))));
 
@@ -166,7 +166,7 @@ pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(keys::Reason) -> Opt
 
 /// Retains the most recent reasons that fit the size limit together. The last reason is always retained, and is
 /// truncated if necessary.
-pub fn truncate_reasons(reasons: &mut Vec<Reason>) {
+fn truncate_reasons(reasons: &mut Vec<Reason>) {
     let mut remaining_bytes = REASONS_BYTES_MAX;
     let fitting = reasons.iter().rev().take_while(|reason| {
         let fits = reason.text.len() <= remaining_bytes;

@@ -29,7 +29,6 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     rpc::{
-        follower_links::ReplicationMode,
         framing::{self, FramedConnection},
         message::{Envelope, PeerRejection, RpcHeader, RpcKind},
         pipeline::PipelinedConnection,
@@ -183,24 +182,18 @@ impl PeerLink {
         self.finish_call(connection, &response)
     }
 
-    /// Returns a connection for a stream of requests, and whether the peer accepts several of them at a time.
+    /// Returns a connection for a stream of requests, which the peer reads without waiting for its responses.
     pub async fn open_pipeline(
         self: &Arc<Self>,
         envelope: Envelope,
         within: Duration,
-    ) -> Result<(PipelinedConnection, ReplicationMode), CallError> {
+    ) -> Result<PipelinedConnection, CallError> {
         // A request needs a body, although this one has nothing to say.
         let body = Bytes::from_static(&[0]);
         let (connection, response) =
             self.round_trip(RpcHeader { envelope, topic: RpcKind::Pipeline }, body, within).await?;
-        match self.decode_response::<()>(&response) {
-            Ok(()) => Ok((connection.into_pipelined(), ReplicationMode::Pipelined)),
-            // If the peer has another reason than its version, it gives that reason again for the first request.
-            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
-                Ok((connection.into_pipelined(), ReplicationMode::Sequential))
-            }
-            Err(error) => Err(error),
-        }
+        self.decode_response::<()>(&response)?;
+        Ok(connection.into_pipelined())
     }
 
     /// Sends a request with a streamed body. The caller is responsible for the timeout, and canceling the transfer

@@ -15,7 +15,6 @@ use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{
     access::Role,
     command::{CancelHow, Claim, ClaimTarget, IdempotencyKey, JobEdit, LeaseAction, LeaseItem},
-    feature_level::FeatureLevel,
     ids::{LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, StartTime, Status},
     refusal::Refusal,
@@ -62,11 +61,6 @@ impl SharedState {
     pub fn progress(&self) -> String {
         let stands = |node: &Node| format!("level {}, {}", node.feature_level(), node.core().metrics());
         self.nodes().iter().map(stands).collect::<Vec<_>>().join("; ")
-    }
-
-    /// A lower bound on the cluster's feature level.
-    fn level(&self) -> FeatureLevel {
-        self.nodes().iter().map(Node::feature_level).max().unwrap_or_default()
     }
 
     fn random_node(&self, rng: &mut StdRng) -> Option<Node> {
@@ -233,7 +227,7 @@ impl RandomClient {
     fn spec(&mut self, queue: &str, wait_ms: Option<u64>) -> Spec {
         let mut op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
         if self.rng.random_ratio(1, 10) {
-            // The group is empty, so the job does not wait. Older versions cannot decode this dependency.
+            // The group is empty, so the job does not wait.
             op.depends = vec![Depends { on: JobRef::Group("nobody".into()), accept: FinalStatuses::default() }];
         }
         let now = || Clock::system().wall_ms();
@@ -316,7 +310,7 @@ impl RandomClient {
             0..3 => (Operation::Cancel, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }),
             3..6 => (Operation::Kick, Command::Kick { ids }),
             6 => (Operation::Delete, Command::Delete { ids }),
-            _ => (Operation::Bury(self.shared.level()), Command::Bury { ids, reason: None }),
+            _ => (Operation::Bury, Command::Bury { ids, reason: None }),
         };
         self.send_and_record(job, operation, command).await;
     }

@@ -1,6 +1,6 @@
 //! The leader's side of replication: a window of append requests on one connection.
 //!
-//! The window is bounded in requests and bytes. For a follower that cannot pipeline, the bound is one request.
+//! The window is bounded in requests and bytes.
 //! Requests have no individual timeouts. The connection is closed only when replication stalls, so a follower can catch
 //! up over a slow link.
 //!
@@ -20,7 +20,6 @@ use tokio::{
 
 use crate::{
     rpc::{
-        follower_links::{FollowerLinks, ReplicationMode},
         message::{Envelope, RpcHeader, RpcKind},
         pipeline::PipelinedConnection,
         pool::{CallError, PeerLink},
@@ -57,7 +56,6 @@ pub struct AppendStream {
     /// The index of the last entry in the leader's log.
     last_index: watch::Receiver<u64>,
     stall_timeout: Duration,
-    followers: Arc<FollowerLinks>,
     window: Option<Window>,
 }
 
@@ -65,7 +63,6 @@ struct Window {
     connection: PipelinedConnection,
     /// The encoded head of every request.
     head: Bytes,
-    requests_max: usize,
     /// The requests that await a response, oldest first.
     pending: VecDeque<PendingAppend>,
     /// How many of these requests belong to an earlier session.
@@ -87,13 +84,8 @@ enum Event {
 }
 
 impl AppendStream {
-    pub fn new(
-        link: Arc<PeerLink>,
-        last_index: watch::Receiver<u64>,
-        stall_timeout: Duration,
-        followers: Arc<FollowerLinks>,
-    ) -> Self {
-        Self { link, last_index, stall_timeout, followers, window: None }
+    pub fn new(link: Arc<PeerLink>, last_index: watch::Receiver<u64>, stall_timeout: Duration) -> Self {
+        Self { link, last_index, stall_timeout, window: None }
     }
 
     /// Discards the responses to all requests so far.
@@ -163,15 +155,10 @@ impl AppendStream {
     }
 
     async fn open(&self, envelope: Envelope) -> Result<Window, CallError> {
-        let (connection, mode) = self.link.open_pipeline(envelope.clone(), self.stall_timeout).await?;
-        self.followers.set_mode(envelope.to, mode);
+        let connection = self.link.open_pipeline(envelope.clone(), self.stall_timeout).await?;
         Ok(Window {
             connection,
             head: codec::encode(Format::PEER, &RpcHeader { envelope, topic: RpcKind::Append }).into(),
-            requests_max: match mode {
-                ReplicationMode::Pipelined => WINDOW_REQUESTS,
-                ReplicationMode::Sequential => 1,
-            },
             pending: VecDeque::new(),
             obsolete: 0,
             progress_at: Instant::now(),
@@ -188,7 +175,7 @@ impl Window {
         stall_timeout: Duration,
     ) -> Event {
         let bytes: usize = self.pending.iter().map(|request| request.bytes).sum();
-        let has_space = requests.is_some() && self.pending.len() < self.requests_max && bytes < WINDOW_BYTES;
+        let has_space = requests.is_some() && self.pending.len() < WINDOW_REQUESTS && bytes < WINDOW_BYTES;
 
         // While this session has requests in flight, a commit waits for the next entry instead of taking up a request.
         let last_sent = self.pending.iter().skip(self.obsolete).next_back().map(|request| request.sent.last);

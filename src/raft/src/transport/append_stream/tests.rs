@@ -6,7 +6,7 @@ use super::*;
 use crate::{
     rpc::{
         framing::FramedConnection,
-        message::{PROTOCOL_VERSION, PeerRejection},
+        message::PROTOCOL_VERSION,
         pool::{ConnectionKind, PeerPool},
     },
     transport::reply::encode_response,
@@ -38,7 +38,7 @@ impl Leader {
         let address = listener.local_addr().unwrap().to_string();
         let link = PeerPool::default().link(&address, ConnectionKind::Replication);
         let newest = watch::Sender::new(newest);
-        let appends = AppendStream::new(link, newest.subscribe(), Duration::from_secs(60), Arc::default());
+        let appends = AppendStream::new(link, newest.subscribe(), Duration::from_secs(60));
         (Self { appends, _newest: newest }, listener)
     }
 
@@ -61,10 +61,10 @@ impl Leader {
 struct Follower(FramedConnection);
 
 impl Follower {
-    async fn accept(listener: &TcpListener, negotiation: Result<(), PeerRejection>) -> Self {
+    async fn accept(listener: &TcpListener) -> Self {
         let mut follower = Self(FramedConnection::new(listener.accept().await.unwrap().0).unwrap());
         follower.read_body().await;
-        follower.0.send_response(encode_response(&negotiation)).await.unwrap();
+        follower.0.send_response(encode_response(&Ok(()))).await.unwrap();
         follower
     }
 
@@ -102,7 +102,7 @@ async fn window_fills_before_any_response_and_is_bounded() {
     let (mut leader, listener) = Leader::start(u64::MAX).await;
 
     let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
-        let mut follower = Follower::accept(&listener, Ok(())).await;
+        let mut follower = Follower::accept(&listener).await;
         follower.expect(&spans[..WINDOW_REQUESTS]).await;
         follower.expect_nothing().await;
         follower.respond(AppendResponse::Success, WINDOW_REQUESTS).await;
@@ -114,29 +114,12 @@ async fn window_fills_before_any_response_and_is_bounded() {
 }
 
 #[tokio::test]
-async fn released_follower_gets_one_request_at_a_time() {
-    let spans = [(0, 1), (1, 2)];
-    let (mut leader, listener) = Leader::start(2).await;
-
-    let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
-        let mut follower = Follower::accept(&listener, Err(PeerRejection::Failed(String::new()))).await;
-        for span in spans {
-            follower.expect(&[span]).await;
-            follower.expect_nothing().await;
-            follower.respond(AppendResponse::Success, 1).await;
-        }
-    });
-
-    assert_eq!(reported, spans);
-}
-
-#[tokio::test]
 async fn commit_notification_waits_for_an_empty_window() {
     let spans = [(0, 1), (1, 1)];
     let (mut leader, listener) = Leader::start(1).await;
 
     let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
-        let mut follower = Follower::accept(&listener, Ok(())).await;
+        let mut follower = Follower::accept(&listener).await;
         for span in spans {
             follower.expect(&[span]).await;
             follower.expect_nothing().await;
@@ -152,7 +135,7 @@ async fn responses_around_a_notification_are_reported_in_order() {
     let spans = [(0, 1), (1, 1), (1, 2)];
     let (mut leader, listener) = Leader::start(2).await;
     let (reported, ()) = tokio::join!(leader.replicate(&spans), async {
-        let mut follower = Follower::accept(&listener, Ok(())).await;
+        let mut follower = Follower::accept(&listener).await;
         follower.expect(&spans).await;
         follower.respond(AppendResponse::Success, 3).await;
     });
@@ -165,7 +148,7 @@ async fn session_after_a_conflict_reuses_the_connection_and_skips_old_responses(
     let sessions = async { [leader.replicate(&[(7, 8), (8, 9)]).await, leader.replicate(&[(3, 6), (6, 9)]).await] };
 
     let (reported, ()) = tokio::join!(sessions, async {
-        let mut follower = Follower::accept(&listener, Ok(())).await;
+        let mut follower = Follower::accept(&listener).await;
         follower.expect(&[(7, 8), (8, 9)]).await;
         follower.respond(AppendResponse::Conflict, 2).await;
         follower.expect(&[(3, 6), (6, 9)]).await;
