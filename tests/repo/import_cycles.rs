@@ -23,6 +23,12 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
     ("worker", &["protocol", "runner", "supervisor", "sys"]),
 ];
 
+/// The files of the core's `migrate` module count toward the layer whose rule they replace, by default `commands`.
+const MIGRATE_LAYERS: &[(&str, &[&str])] = &[
+    ("context", &["batch_members", "batches", "counters", "group_totals", "outcomes", "pause_role", "reader_scans"]),
+    ("scheduler", &["placement", "starvation"]),
+];
+
 /// Maps each top-level module of a crate to the top-level modules that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
@@ -93,12 +99,23 @@ fn import_graph(files: &[Source]) -> Graph {
     let modules: BTreeSet<&str> = files.iter().filter_map(|file| module_path(file).first().copied()).collect();
     let mut graph = Graph::new();
     for file in files {
-        let Some(own) = module_path(file).first().copied() else { continue };
-        let names = imported_paths(file).into_iter().filter_map(|path| path.into_iter().next());
-        let imports = names.filter(|name| name != own && modules.contains(name.as_str()));
+        let path = module_path(file);
+        let Some(own) = top_level_module(&path) else { continue };
+        let paths = imported_paths(file);
+        let names = paths.iter().filter_map(|path| top_level_module(path));
+        let imports = names.filter(|name| *name != own && modules.contains(name)).map(str::to_owned);
         graph.entry(own.to_owned()).or_default().extend(imports);
     }
     graph
+}
+
+fn top_level_module<S: AsRef<str>>(path: &[S]) -> Option<&str> {
+    let first = path.first()?.as_ref();
+    if first != "migrate" {
+        return Some(first);
+    }
+    let file = path.get(2)?.as_ref();
+    Some(MIGRATE_LAYERS.iter().find(|(_, files)| files.contains(&file)).map_or("commands", |(layer, _)| layer))
 }
 
 /// Returns `["log", "store"]` for `src/raft/src/log/store.rs`, and an empty path for the crate root.
@@ -112,6 +129,10 @@ fn imported_paths(file: &Source) -> Vec<Vec<String>> {
     let code = file.production();
     let own: Vec<String> = module_path(file).into_iter().map(str::to_owned).collect();
     let mut paths = Vec::new();
+    // The core imports `migrate::replay` as a whole, and names its files where it calls them.
+    for (at, _) in code.match_indices("replay::").filter(|_| file.path.starts_with("src/core/")) {
+        resolve(vec!["migrate".to_owned()], &code[at..], &mut paths);
+    }
     for (at, _) in code.match_indices("crate::").chain(code.match_indices("super::")) {
         if !code[..at].ends_with("::") {
             resolve(own.clone(), &code[at..], &mut paths);

@@ -44,8 +44,7 @@
 //!
 //! ```text
 //!   apply/     start here: applies a log entry and produces a response for each request
-//!   commands/  the rules of each command, one file per command: submit, claim, cancel, pause ...;
-//!              `legacy/` has the rules of earlier feature levels
+//!   commands/  the rules of each command, one file per command: submit, claim, cancel, pause ...
 //!   context/   the context of one entry: job transitions, their consequences, and authorization
 //!   query/     read-only queries: wait reasons, queue positions, worker demand
 //!   scheduler/ which job a claim receives, and which workers can run a job
@@ -53,6 +52,7 @@
 //!   rows/      the stored format: keys, rows, and pending writes
 //! ```
 //!
+//! `migrate` has the rules of earlier feature levels. Each of its files belongs to the layer whose rule it replaces.
 //! The plain types (IDs, specs, jobs, settings, commands, responses, rejections and limits) are in `raftq_types`.
 //! `testing` is the test harness, which also runs the golden scripts in `testscripts`.
 //!
@@ -80,6 +80,7 @@
 mod apply;
 mod commands;
 mod context;
+mod migrate;
 pub mod query;
 pub mod rows;
 pub mod scheduler;

@@ -8,8 +8,8 @@ use raftq_types::{
 
 use crate::{
     context::authorize,
+    migrate::replay::starvation::Moment,
     rows::{RowReader, TypedRows},
-    scheduler::legacy::starvation::Moment,
     state::{State, idempotency_keys::response_row_key},
 };
 

@@ -9,13 +9,13 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::legacy,
     context::{
         ApplyContext,
         authorized_job::{AuthorizedJob, FoundJob},
         brief,
         view::RequestView,
     },
+    migrate::replay,
     rows::{FinishedJob, JobSpan, keys},
 };
 
@@ -34,7 +34,7 @@ pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, JobBrief), 
 
 fn archive_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     if !context.state.rules().invisible_jobs_do_not_exist
-        && let Some(result) = legacy::archive::unauthorized_result(context, id)
+        && let Some(result) = replay::archive::unauthorized_result(context, id)
     {
         return result;
     }

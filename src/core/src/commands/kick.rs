@@ -22,7 +22,7 @@ use raftq_types::{
 use crate::{
     commands::{
         lease::touch::current_lease,
-        legacy, run_job_unit,
+        run_job_unit,
         submit::{cardinality, depend},
         workflow::reopen,
     },
@@ -32,6 +32,7 @@ use crate::{
         brief, counts, successors,
         view::RequestView,
     },
+    migrate::replay,
     query::{deferred_children, waiters::Waiters},
     rows::{SubmittedSpec, keys},
 };
@@ -311,7 +312,7 @@ fn with_current_input(view: RequestView, job: &Job, dep: &Dependency) -> Depende
 }
 
 /// Returns a job's stored dependencies and the names of the groups among them.
-pub(super) fn stored_deps(view: RequestView, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
+pub fn stored_deps(view: RequestView, job: &Job) -> (Box<[Dependency]>, BTreeMap<u32, Arc<str>>) {
     let Some(deps) = view.read(keys::Dependencies(job.id)) else {
         return (Box::default(), BTreeMap::new());
     };
@@ -349,7 +350,7 @@ fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refu
     if let Some(id) = job.successor() {
         return Err(StateCause::Replaced { id }.into());
     }
-    legacy::kick::check_not_replaced(view, job)?;
+    replay::kick::check_not_replaced(view, job)?;
 
     check_key(view, job)?;
     if view.state.dependencies.is_waking(job.id) {
@@ -365,7 +366,7 @@ fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refu
     if view.state.rules().retry_in_dependency_order {
         satisfiable_deps(view, job)
     } else {
-        Ok(legacy::kick::refreshed_deps(view, job))
+        Ok(replay::kick::refreshed_deps(view, job))
     }
 }
 

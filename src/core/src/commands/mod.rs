@@ -17,7 +17,6 @@ pub mod edit;
 pub mod evict;
 pub mod kick;
 pub mod lease;
-pub mod legacy;
 pub mod notices;
 pub mod placement;
 pub mod priority;

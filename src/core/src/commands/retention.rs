@@ -11,8 +11,9 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{archive, delete, delete_plain, legacy, queue_retention},
+    commands::{archive, delete, delete_plain, queue_retention},
     context::{ApplyContext, budget::deletion_cost, plain_jobs::counted_bytes},
+    migrate::replay,
     rows::{Cost, FinishedJob, FinishedPlace},
 };
 
@@ -101,14 +102,14 @@ pub fn apply_policy(context: &mut ApplyContext, tick_chunk: usize) {
     let archive_before = cutoff(settings.archive_after_ms);
     let delete_before = cutoff(settings.delete_after_ms);
     if !context.state.rules().retention_follows_backlog {
-        return legacy::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
+        return replay::retention::apply_policy(context, tick_chunk, archive_before, delete_before);
     }
 
     let backlog = context.state.ended_index.recent_count(now) / RECENT_JOBS_PER_SELECTED_JOB;
     let size = if context.state.rules().entry_budget {
         SizeLimit::Entry(context.budget_left())
     } else {
-        SizeLimit::Legacy(legacy::retention::BYTES_PER_TICK)
+        SizeLimit::Legacy(replay::retention::BYTES_PER_TICK)
     };
     let budget = &mut RetentionBudget { jobs: backlog.clamp(SELECTED_JOBS_MIN, SELECTED_JOBS_MAX) as usize, size };
 

@@ -6,11 +6,12 @@
 use crate::{
     commands::{batch, removal, workflow::orphans},
     context::{ApplyContext, budget::Account, wake},
+    migrate::replay,
 };
 
 pub fn settle(context: &mut ApplyContext) {
     if !context.state.rules().settles_before_claims {
-        return super::legacy::settle::after_request(context);
+        return replay::settle::after_request(context);
     }
 
     // This cannot be left to a later entry, so the request pays for it and later requests wait instead.

@@ -22,7 +22,8 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{ApplyContext, legacy::pause_role, observe, permissions::RequestPermissions, view::RequestView},
+    context::{ApplyContext, observe, permissions::RequestPermissions, view::RequestView},
+    migrate::replay::pause_role,
     rows::{WorkerRecord, keys},
     state::State,
 };

@@ -57,7 +57,7 @@ impl<'a> Budget<'a> {
 }
 
 impl ApplyContext<'_> {
-    /// Returns whether more work can begin. Older feature levels have [other bounds](super::legacy::counters).
+    /// Returns whether more work can begin. Older feature levels have [other bounds](crate::migrate::replay::counters).
     pub fn has_budget(&self) -> bool {
         let spent = self.spent();
         #[cfg(test)]

@@ -122,7 +122,7 @@ impl ApplyContext<'_> {
         self.await_groups(id);
     }
 
-    pub(super) fn await_groups(&mut self, id: JobId) {
+    pub fn await_groups(&mut self, id: JobId) {
         self.state.dependencies.await_groups(&self.state.changes, self.rows, id);
     }
 

@@ -17,7 +17,6 @@ pub mod counts;
 mod final_runs;
 mod groups;
 pub mod job_log;
-mod legacy;
 mod lifecycle;
 pub mod notices;
 mod observe;
@@ -56,12 +55,11 @@ use crate::{
         authorized_job::FoundJob,
         batches::BatchContext,
         budget::Budget,
-        legacy::counters::EntryCounters,
         permissions::RequestPermissions,
         view::{NOTHING_PREDICTED, RequestView},
     },
+    migrate::replay::{counters::EntryCounters, starvation::Moment},
     rows::{FinishedJob, Meter, RowReader, TypedKey, UpgradeProgress, keys},
-    scheduler::legacy::starvation::Moment,
     state::{State, indexes::JobClass},
 };
 
@@ -76,10 +74,10 @@ pub struct ApplyContext<'a> {
     /// The permissions of the current request's token. `None` means unrestricted.
     pub rights: Option<RequestPermissions>,
     budget: Budget<'a>,
-    legacy_counters: EntryCounters,
+    pub legacy_counters: EntryCounters,
     /// The template of the last created job, which the next job can usually reuse.
     pub last_template: Option<Arc<JobTemplate>>,
-    batches: BatchContext,
+    pub batches: BatchContext,
     /// The jobs that have begun to wait again since the last [`crate::commands::settle`].
     waiting_again: Vec<JobId>,
     /// The job that is finishing with a failure whose hook has already run.

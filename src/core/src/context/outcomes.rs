@@ -72,7 +72,7 @@ impl ApplyContext<'_> {
     }
 
     /// Stores a child's outcome with its step, and ends the wait if this was the last child.
-    pub(super) fn deliver_outcome(&mut self, slot: ChildSlot, mut pending: PendingOutcome) {
+    pub fn deliver_outcome(&mut self, slot: ChildSlot, mut pending: PendingOutcome) {
         let (id, child_index) = slot;
         if pending.outcome.status == Status::Running {
             if self.await_continuation(slot) {
@@ -149,7 +149,7 @@ impl ApplyContext<'_> {
     }
 
     /// Returns the outcome of a job that has finished, has failed or no longer exists. A hold is not an outcome.
-    pub(super) fn child_outcome(&self, id: JobId) -> Option<ChildOutcome> {
+    pub fn child_outcome(&self, id: JobId) -> Option<ChildOutcome> {
         if let Some(job) = self.live_job(id) {
             return job.awaits_retry().then(|| self.describe_outcome(job, Status::Error, None));
         }

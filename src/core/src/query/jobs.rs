@@ -19,9 +19,9 @@ use raftq_types::{
 };
 
 use crate::{
+    migrate::replay,
     query::read_budget,
     rows::{Counters, StartFailureStreak, WorkerRecord},
-    scheduler::legacy,
     state::{State, access::AccessState, indexes::QueueIndex, pauses, schedules::Schedules, totals::TotalsByQueue},
 };
 
@@ -326,7 +326,7 @@ impl State {
 
     /// Returns the start failures that make a worker unhealthy.
     pub fn unhealthy<'a>(&self, worker: &'a WorkerRecord) -> Option<&'a StartFailureStreak> {
-        let min = if self.rules().lasting_exclusions { 1 } else { legacy::UNHEALTHY_STREAK_MIN };
+        let min = if self.rules().lasting_exclusions { 1 } else { replay::placement::UNHEALTHY_STREAK_MIN };
         worker.more.failure_streak.as_deref().filter(|streak| streak.jobs >= min)
     }
 

@@ -14,11 +14,9 @@ use raftq_types::{
 };
 
 use crate::{
+    migrate::replay,
     rows::LimitGroup,
-    scheduler::{
-        legacy,
-        placement::{Capacity, Fit},
-    },
+    scheduler::placement::{Capacity, Fit},
     state::{State, ready::Summary},
 };
 
@@ -169,7 +167,7 @@ impl State {
     /// their priorities and IDs, so that they cannot block each other.
     pub fn is_limit_full(&self, limit: &str, job: &Job) -> bool {
         if !self.rules().backfilling {
-            return legacy::starvation::is_limit_full(self, limit, job.id);
+            return replay::starvation::is_limit_full(self, limit, job.id);
         }
         let Some((group, free)) = self.limits.get(limit).zip(self.free_limit_slots(limit)) else { return false };
         let blocks = |(other, reservation): &(&Job, &CapacityReservation)| {

@@ -51,7 +51,6 @@ pub mod backfill;
 mod devices;
 mod forecast;
 mod functions;
-pub(crate) mod legacy;
 mod needs;
 pub mod placement;
 pub mod reservation;

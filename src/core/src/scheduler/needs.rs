@@ -6,10 +6,8 @@ use raftq_types::{
 };
 
 use crate::{
-    scheduler::{
-        legacy,
-        placement::{Availability, Eligibility},
-    },
+    migrate::replay,
+    scheduler::placement::{Availability, Eligibility},
     state::State,
 };
 
@@ -17,7 +15,7 @@ impl State {
     /// Returns the job's resource requests, including learned usage and increases after failures.
     pub fn needs(&self, job: &Job) -> Needs {
         if !self.rules().unified_placement {
-            return legacy::needs(self, &job.shape);
+            return replay::placement::needs(self, &job.shape);
         }
         let learned = job.shape.resource_group.as_ref().and_then(|group| self.learned.get(group));
         let is_below = |resource, amount, least_available| {
@@ -33,7 +31,7 @@ impl State {
     /// no such worker, or if a worker does not report a limit.
     pub(crate) fn resource_ceiling(&self, job: &Job, resource: ResourceSelector) -> Option<u64> {
         if !self.rules().unified_placement {
-            return legacy::resource_ceiling(self, job, resource);
+            return replay::placement::resource_ceiling(self, job, resource);
         }
         self.largest(job, resource, Availability::Paused)
     }

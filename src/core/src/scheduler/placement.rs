@@ -12,8 +12,8 @@ use raftq_types::{
 };
 
 use crate::{
+    migrate::replay,
     rows::WorkerOffer,
-    scheduler::legacy,
     state::{State, gpu_pauses::HostGpu},
 };
 
@@ -220,7 +220,7 @@ impl State {
     /// these jobs. Departed workers and standby pools can prevent that, because they may serve the job soon.
     pub fn is_too_large(&self, job: &Job) -> bool {
         if !self.rules().unified_placement {
-            return legacy::is_unschedulable(self, &job.current_op().kind, &job.shape);
+            return replay::placement::is_unschedulable(self, &job.current_op().kind, &job.shape);
         }
         let workers = || self.placements(job).filter(|placement| placement.availability != Availability::Off);
         workers().any(|placement| placement.availability != Availability::Departed)
@@ -237,7 +237,7 @@ impl State {
     /// Returns whether a present worker is large enough for a job that was suspended as unschedulable.
     pub(crate) fn has_large_enough_worker(&self, job: &Job) -> bool {
         if !self.rules().unified_placement {
-            return legacy::has_fitting_offer(self, &job.current_op().kind, &job.shape);
+            return replay::placement::has_fitting_offer(self, &job.current_op().kind, &job.shape);
         }
         let is_present = |availability| !matches!(availability, Availability::Off | Availability::Departed);
         self.placements(job).any(|placement| placement.fit != Fit::TooSmall && is_present(placement.availability))

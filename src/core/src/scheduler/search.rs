@@ -15,10 +15,10 @@ use std::{
 use raftq_types::{command::Claim, ids::JobId, job::Job, resources::GPU};
 
 use crate::{
+    migrate::replay,
     rows::ProfileTurn,
     scheduler::{
         backfill::WorkerReservation,
-        legacy,
         placement::{Capacity, Fit},
     },
     state::{
@@ -235,7 +235,7 @@ impl<'a> Search<'a> {
             class.iter().map(|(_, id)| id).find(|id| is_offered(*id))?
         };
         let job = &*state.live[&id];
-        if state.rules().backfilling { Some(job) } else { legacy::starvation::offered_job(state, job) }
+        if state.rules().backfilling { Some(job) } else { replay::starvation::offered_job(state, job) }
     }
 }
 

@@ -17,7 +17,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::legacy::cardinality::SHAPES_MAX,
+    migrate::replay::cardinality::SHAPES_MAX,
     rows::{KeyNameRecord, Row, RowKey, RowReader},
     state::{State, ready::Label},
     testing::{MemoryRows, TestReplica, apply_completely, script_args},

@@ -17,11 +17,11 @@ use raftq_types::{
     refusal::{Constraint, Refusal},
 };
 
-use crate::{commands::legacy, context::ApplyContext, rows::LimitGroup, state::State};
+use crate::{context::ApplyContext, migrate::replay, rows::LimitGroup, state::State};
 
 pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
     if !context.state.rules().unbounded_classes && change.max.flatten().is_some() {
-        legacy::cardinality::evict_limit_groups(context.state, &BTreeSet::from([name]));
+        replay::cardinality::evict_limit_groups(context.state, &BTreeSet::from([name]));
     }
     if let Err(refusal) = check(context.state, name, change) {
         return CommandResponse::Refused(refusal);

@@ -27,7 +27,6 @@ use crate::{
             success::{self, SuccessReport},
             touch,
         },
-        legacy,
         placement::{claim, start_failure},
         priority, removal, run_job_unit,
         submit::children::ChildRejectionPolicy,
@@ -38,6 +37,7 @@ use crate::{
         },
     },
     context::{ApplyContext, authorized_job::AuthorizedJob},
+    migrate::replay,
 };
 
 /// How long a postponed call can take to reach its next entry.
@@ -68,7 +68,7 @@ pub fn apply_lease_calls(context: &mut ApplyContext, items: &[LeaseItem], claim:
         return CommandResponse::Refused(POSTPONED);
     }
 
-    legacy::settle::after_lease_calls(context);
+    replay::settle::after_lease_calls(context);
     let claimed = match claim {
         None => Ok(Vec::new()),
         // The claim states the capacity that the worker has after all of its calls.

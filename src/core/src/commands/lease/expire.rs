@@ -17,13 +17,13 @@ use crate::{
     commands::{
         admin::{limit, pause},
         lease::{release::is_canceling, stop},
-        legacy,
         placement::{devices, reservation, unschedulable},
         queue_retention, retention, start_deadline,
         submit::deferred_children,
         worker, workflow,
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, budget::Account, panic_isolation},
+    migrate::{self, replay},
     rows::keys,
     state::idempotency_keys::response_row_key,
 };
@@ -69,10 +69,13 @@ fn run_due_work(context: &mut ApplyContext, wall_clock: WallClockTrust) {
     // Units are numbered for panic isolation, so older levels must not see additional units.
     if context.state.rules().rate_limits {
         context.run_background_task(BackgroundTask::ReopenLimits, |context| limit::expire(context, limits::TICK_CHUNK));
-        context.run_background_task(BackgroundTask::CountOldGroupMembers, legacy::upgrade::count_old_group_members);
+        context.run_background_task(
+            BackgroundTask::CountOldGroupMembers,
+            migrate::rows::group_members::count_old_group_members,
+        );
     }
     if context.state.rules().search_index {
-        context.run_background_task(BackgroundTask::IndexOldJobs, legacy::search_backfill::index_old_jobs);
+        context.run_background_task(BackgroundTask::IndexOldJobs, migrate::rows::search_backfill::index_old_jobs);
     }
 }
 
@@ -95,7 +98,7 @@ fn expire_table_entries(context: &mut ApplyContext) {
     });
     context.run_background_task(BackgroundTask::DropWorkers, |context| worker::expire(context, limits::TICK_CHUNK));
     context.run_background_task(BackgroundTask::EndRests, |context| {
-        legacy::start_failure::expire_cooldowns(context, limits::TICK_CHUNK);
+        replay::start_failure::expire_cooldowns(context, limits::TICK_CHUNK);
     });
     context.run_background_task(BackgroundTask::EndPauses, |context| pause::expire(context, limits::TICK_CHUNK));
 }

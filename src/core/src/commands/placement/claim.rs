@@ -21,7 +21,6 @@ use raftq_types::{
 
 use crate::{
     commands::{
-        legacy,
         placement::{
             claim_context::{ClaimContext, can_prefetch},
             reservation,
@@ -30,6 +29,7 @@ use crate::{
         workflow::orphans,
     },
     context::ApplyContext,
+    migrate::replay,
     query::wait_reasons::WaitReason,
     scheduler::{
         placement::{Capacity, Fit},
@@ -80,7 +80,7 @@ fn claim_from_queues(
     queues: &[Arc<str>],
 ) -> Vec<ClaimGrant> {
     if !context.state.rules().backfilling {
-        return legacy::claim::claim_from_queues(context, claim_context, queues);
+        return replay::claim::claim_from_queues(context, claim_context, queues);
     }
 
     let mut grants = claim_for_slots(context, claim_context, claim_context.slots());
@@ -117,7 +117,7 @@ fn claim_for_slots(context: &mut ApplyContext, claim_context: &mut ClaimContext,
 }
 
 /// Prefetches jobs. Stops at the first job that cannot be prefetched, whether or not that job fits.
-pub(in crate::commands) fn prefetch(
+pub fn prefetch(
     context: &mut ApplyContext,
     claim_context: &mut ClaimContext,
     queues: &[Arc<str>],

@@ -18,8 +18,8 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::legacy,
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
+    migrate::replay,
     rows::{StartFailureStreak, keys},
     scheduler::placement::Availability,
 };
@@ -54,7 +54,7 @@ impl Relocation {
 /// Decides whether another worker should try a job whose attempt has failed.
 pub fn plan_relocation(context: &mut ApplyContext, id: JobId, failed: &FailureDetails) -> Option<Relocation> {
     if !context.state.rules().lasting_exclusions {
-        return legacy::start_failure::exclude_failed_workers(context, id, failed);
+        return replay::start_failure::exclude_failed_workers(context, id, failed);
     }
     let job = context.live_job(id).expect("a job under a lease is live");
     match machine_fault(failed) {
@@ -137,7 +137,7 @@ pub fn record_success(context: &mut ApplyContext, id: JobId) {
     blame_suspects(context, id);
     let worker = holder(context.live_job(id).expect("a job under a lease is live")).worker.clone();
     if !context.is_foreign_worker(&worker) {
-        legacy::start_failure::reset_failure_streak(context, &worker);
+        replay::start_failure::reset_failure_streak(context, &worker);
     }
 }
 

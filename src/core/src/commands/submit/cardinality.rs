@@ -11,12 +11,7 @@ use raftq_types::{
     refusal::{ClusterLimit, Refusal, StateCause},
 };
 
-use crate::{
-    commands::{admin::limit, legacy},
-    context::ApplyContext,
-    rows::keys,
-    state::State,
-};
+use crate::{commands::admin::limit, context::ApplyContext, migrate::replay, rows::keys, state::State};
 
 /// The queues, shapes and groups that one batch would create.
 #[derive(Default)]
@@ -37,7 +32,7 @@ impl NewNames {
 
         let shapes = state.shared.shapes.all();
         let new_shape = (!state.rules().unbounded_classes && !shapes.contains(shape)).then_some(shape);
-        let max = legacy::cardinality::SHAPES_MAX;
+        let max = replay::cardinality::SHAPES_MAX;
         CardinalityLimit { existing: shapes.count(), max, kind: ClusterLimit::Shapes }
             .check(&self.shapes, new_shape)?;
 
@@ -113,7 +108,7 @@ fn evict_limit_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
     let may_fill = limit_groups + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
     if !context.state.rules().unbounded_classes && context.can_search_groups() && may_fill {
         let needed_groups = jobs.iter().flatten().flat_map(|spec| &spec.limits).map(|(name, _)| name);
-        if legacy::cardinality::evict_limit_groups(context.state, &needed_groups.collect::<BTreeSet<_>>()) {
+        if replay::cardinality::evict_limit_groups(context.state, &needed_groups.collect::<BTreeSet<_>>()) {
             context.count_group_search(limit_groups);
         }
     }

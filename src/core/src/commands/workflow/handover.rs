@@ -21,10 +21,10 @@ use crate::{
     commands::{
         cancel,
         lease::touch,
-        legacy::signal_queues,
         submit::{self, children},
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, batches::Parent},
+    migrate::rows::signal_queues,
     rows::keys,
 };
 

@@ -17,8 +17,9 @@ use raftq_types::{
 
 use super::{children, find_step, mailbox, receipt, run_report};
 use crate::{
-    commands::{lease::touch, legacy::signal_queues},
+    commands::lease::touch,
     context::{ApplyContext, authorized_job::AuthorizedJob, writer::JobRowWriter},
+    migrate::rows::signal_queues,
     rows::workflow::{OpenWait, StepId, step_name_key},
 };
 

@@ -16,8 +16,9 @@ use super::{
     record,
 };
 use crate::{
-    commands::{legacy::signal_queues, submit},
+    commands::submit,
     context::{ApplyContext, authorized_job::AuthorizedJob, brief},
+    migrate::rows::signal_queues,
     rows::{keys, mailbox::QueuedSignal},
 };
 

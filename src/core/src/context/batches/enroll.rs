@@ -78,14 +78,7 @@ impl ApplyContext<'_> {
     }
 
     /// Makes an existing job a member of the owner's current batch.
-    pub(in crate::context) fn enroll(
-        &mut self,
-        id: JobId,
-        spec: &Spec,
-        group: &Arc<str>,
-        owner: &Arc<str>,
-        arrival: Arrival,
-    ) {
+    pub fn enroll(&mut self, id: JobId, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) {
         if !self.state.rules().membership_defines_batches {
             return self.enroll_by_spec(id, spec, group, owner, arrival);
         }
@@ -156,7 +149,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(in crate::context) fn place_live_job(&mut self, id: JobId, mut others: Vec<Membership>, new: Membership) {
+    pub fn place_live_job(&mut self, id: JobId, mut others: Vec<Membership>, new: Membership) {
         others.push(new);
         self.set_memberships(id, &others);
         self.note_arrival(id);

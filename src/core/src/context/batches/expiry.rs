@@ -21,7 +21,7 @@ const LIVE_RUN_RECHECK_MS: u64 = 60_000;
 impl ApplyContext<'_> {
     /// Call this when something stops referring to a batch. New references leave the row alone, because
     /// [`Self::expire_batches`] checks again.
-    pub(in crate::context) fn schedule_expiry(&mut self, id: BatchId) {
+    pub fn schedule_expiry(&mut self, id: BatchId) {
         let batch = self.batch(id);
         let Some(at) = self.expiry(&batch).filter(|at| batch.expires_at.is_none_or(|old| *at < old)) else { return };
         batch.expires_at.inspect(|old| self.state.changes.delete(keys::BatchExpiry(*old, id)));

@@ -21,7 +21,7 @@ impl ApplyContext<'_> {
 
     /// Returns the failures with this unique key in the current batches that the request may change. Older batches are
     /// left alone, because a recurring batch reuses its keys.
-    pub(in crate::context) fn failures_with_key(&self, group: &Arc<str>, key: &Arc<str>) -> Vec<(JobId, Membership)> {
+    pub fn failures_with_key(&self, group: &Arc<str>, key: &Arc<str>) -> Vec<(JobId, Membership)> {
         let mut failures = Vec::new();
         if let Some(id) = self.state.indexes.job_with_unique_key(key).filter(|id| self.state.live[id].has_failed()) {
             let counted = self.state.dependencies.batches.counted_memberships(id);

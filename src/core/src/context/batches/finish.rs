@@ -68,13 +68,7 @@ impl ApplyContext<'_> {
     }
 
     /// Adds a finished job to the batches of `new`. `recorded` lists its other memberships.
-    pub(in crate::context) fn record_outcome(
-        &mut self,
-        job: &Job,
-        status: Status,
-        mut recorded: Vec<Membership>,
-        new: &[Membership],
-    ) {
+    pub fn record_outcome(&mut self, job: &Job, status: Status, mut recorded: Vec<Membership>, new: &[Membership]) {
         let causes =
             if status != Status::Success && job.extras().waits { self.causes(job.id) } else { Causes::default() };
         for mut membership in new.iter().copied() {
@@ -101,7 +95,7 @@ impl ApplyContext<'_> {
         self.state.changes.put(keys::Memberships(job.id), recorded);
     }
 
-    pub(in crate::context) fn store_failure(
+    pub fn store_failure(
         &mut self,
         job: &Job,
         status: Status,
@@ -155,7 +149,7 @@ impl ApplyContext<'_> {
     }
 
     /// Records that the result of a finished job is no longer available to these batches.
-    pub(in crate::context) fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
+    pub fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
         self.index_guests(id, memberships, &[]);
         for membership in memberships {
             self.edit_batch(membership.batch, |batch| {
@@ -169,12 +163,12 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(in crate::context) fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
+    pub fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
         self.adopt_legacy_member(job, spec);
         self.stored_memberships(job.id)
     }
 
-    pub(in crate::context) fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
+    pub fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
         self.read(keys::Memberships(id)).unwrap_or_default()
     }
 

@@ -19,7 +19,7 @@ use crate::{
 
 /// How a job that rejoins no batch arrives in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::context) enum Arrival {
+pub enum Arrival {
     Work,
     /// The job belongs to the work before it, so it does not start a batch merely because that work has ended.
     Continuation,
@@ -149,7 +149,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(in crate::context) fn batch_memberships(&self, id: JobId) -> Vec<Membership> {
+    pub fn batch_memberships(&self, id: JobId) -> Vec<Membership> {
         self.state.dependencies.batches.memberships(id)
     }
 
@@ -199,7 +199,7 @@ impl ApplyContext<'_> {
     }
 
     /// Returns a batch that a job rejoins, which other users can then see again.
-    pub(in crate::context) fn reactivate_batch(&mut self, id: BatchId) -> Batch {
+    pub fn reactivate_batch(&mut self, id: BatchId) -> Batch {
         let mut batch = self.batch(id);
         if batch.is_outdated {
             batch.is_outdated = false;
@@ -208,7 +208,7 @@ impl ApplyContext<'_> {
         batch
     }
 
-    pub(in crate::context) fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
+    pub fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
         let index = &self.state.dependencies.batches;
         let is_in_same_group = |membership: &Membership| spec.groups.contains(&self.batch(membership.batch).group);
         match (self.batches.parent, origin) {
@@ -246,18 +246,12 @@ impl ApplyContext<'_> {
         self.live_job(id).is_some_and(|job| job.lease().is_some() && (is_holder || self.can_change_job(job)))
     }
 
-    pub(in crate::context) fn can_change_job(&self, job: &Job) -> bool {
+    pub fn can_change_job(&self, job: &Job) -> bool {
         self.has_queue_access(&job.shape.queue) && self.can_change(job.id)
     }
 
     /// Returns the batch for job `id`, which rejoins no batch.
-    pub(in crate::context) fn open_batch(
-        &mut self,
-        id: JobId,
-        group: &Arc<str>,
-        owner: &Arc<str>,
-        arrival: Arrival,
-    ) -> BatchId {
+    pub fn open_batch(&mut self, id: JobId, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) -> BatchId {
         self.adopt_legacy_totals(group);
         let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, arrival));
         let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner));
@@ -280,14 +274,14 @@ impl ApplyContext<'_> {
         self.read(keys::CurrentBatch(group.clone(), owner.clone())).map(|batch| self.batch(batch))
     }
 
-    pub(in crate::context) fn is_over(&self, batch: &Batch, arrival: Arrival) -> bool {
+    pub fn is_over(&self, batch: &Batch, arrival: Arrival) -> bool {
         let has_ended = (batch.has_ended && arrival == Arrival::Work) || batch.is_idle(self.wall());
         let is_in_run = self.batches.run_batches.get(&batch.group) == Some(&batch.id);
         has_ended && !is_in_run && !self.state.dependencies.batches.is_live(batch.id)
     }
 
     /// Makes a new batch the owner's current batch. The caller saves it.
-    pub(in crate::context) fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
+    pub fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
         let previous = self.retire_batches(group, owner);
 
         let batch = self.new_batch(first_member, group, owner);
@@ -326,7 +320,7 @@ impl ApplyContext<'_> {
 }
 
 /// Returns the role that a job's own spec gives it in a group.
-pub(in crate::context) fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
+pub fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
     if !spec.groups.contains(group) {
         return BatchRole::Outsider;
     }
@@ -338,7 +332,7 @@ pub(super) fn awaits_group(spec: &Spec, group: &Arc<str>) -> bool {
 }
 
 /// Keeps one membership per batch. A generation of children can add groups, so only the newest batches remain.
-pub(in crate::context) fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
+pub fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
     inherited.sort_by_key(|membership| {
         (std::cmp::Reverse(membership.batch), membership.standing, membership.inherited_rank)
     });
@@ -346,7 +340,7 @@ pub(in crate::context) fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
     inherited.truncate(limits::INHERITED_BATCHES_MAX);
 }
 
-pub(in crate::context) fn arrival(spec: &Spec, group: &Arc<str>) -> Arrival {
+pub fn arrival(spec: &Spec, group: &Arc<str>) -> Arrival {
     let mut with_status = spec.ops.iter().flat_map(|op| &op.depends).filter(|depends| !depends.accept.is_empty());
     let is_callback = with_status.any(|depends| matches!(&depends.on, JobRef::Group(awaited) if awaited == group));
     if is_callback { Arrival::Continuation } else { Arrival::Work }

@@ -47,9 +47,10 @@ use std::{
 use raftq_types::{access::Role, ids::JobId};
 
 pub use self::descendants::DisplacedJob;
-pub(super) use self::join::{Arrival, arrival, keep_lowest_ranks, role};
+pub use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
-    context::{ApplyContext, legacy::batch_members::InheritedPlaces},
+    context::ApplyContext,
+    migrate::replay::batch_members::InheritedPlaces,
     rows::{
         batches::{Batch, BatchId, BatchRole, Lineage, Membership, SHARED_OWNER},
         keys,
@@ -74,7 +75,7 @@ pub struct BatchContext {
     parent: Option<Parent>,
     /// The newest job that existed before the list that is being resubmitted.
     last_job_before_list: Option<JobId>,
-    pub(super) inherited_places: InheritedPlaces,
+    pub inherited_places: InheritedPlaces,
     /// Jobs with a failure limit that have begun to wait.
     arrivals: BTreeSet<JobId>,
     /// The batches of the run that submits the current job, by group.
@@ -117,11 +118,11 @@ impl ApplyContext<'_> {
             && self.state.batch_queues(batch).all(|queue| token.reaches(queue))
     }
 
-    pub(super) fn batch(&self, id: BatchId) -> Batch {
+    pub fn batch(&self, id: BatchId) -> Batch {
         self.state.batch(self.rows, id)
     }
 
-    pub(super) fn save_batch(&mut self, batch: Batch) {
+    pub fn save_batch(&mut self, batch: Batch) {
         self.state.changes.put(keys::Batch(batch.id), Box::new(batch));
     }
 
@@ -132,7 +133,7 @@ impl ApplyContext<'_> {
     }
 
     /// Replaces the memberships of a job that is live or about to become live.
-    pub(super) fn set_memberships(&mut self, id: JobId, new: &[Membership]) {
+    pub fn set_memberships(&mut self, id: JobId, new: &[Membership]) {
         let index = &mut self.state.dependencies.batches;
         let old = index.memberships(id);
         if old == new {

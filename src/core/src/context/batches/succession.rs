@@ -29,12 +29,7 @@ use crate::{
 
 impl ApplyContext<'_> {
     /// Takes a job out of a batch, whatever its status, and returns the membership for the job that takes its place.
-    pub(in crate::context) fn give_up_place(
-        &mut self,
-        id: JobId,
-        membership: Membership,
-        successor: Option<JobId>,
-    ) -> Membership {
+    pub fn give_up_place(&mut self, id: JobId, membership: Membership, successor: Option<JobId>) -> Membership {
         let is_live = self.live_job(id).is_some();
         let mut memberships = self.places_of(id);
         self.remove_failure(id, membership);

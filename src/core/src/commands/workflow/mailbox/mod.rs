@@ -20,8 +20,8 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::legacy::signal_queues,
     context::{ApplyContext, authorized_job::AuthorizedJob},
+    migrate::rows::signal_queues,
     rows::{mailbox::QueuedSignal, workflow::StepId},
 };
 

@@ -25,7 +25,7 @@ use crate::{
 
 impl ApplyContext<'_> {
     /// Does nothing once any batch exists, because all later members and callbacks have their batches.
-    pub(in crate::context) fn adopt_live_groups(&mut self) {
+    pub fn adopt_live_groups(&mut self) {
         if !self.state.rules().batches || self.state.dependencies.batches.last_id > 0 {
             return;
         }
@@ -54,7 +54,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(in crate::context) fn adopt_legacy_totals(&mut self, group: &Arc<str>) {
+    pub fn adopt_legacy_totals(&mut self, group: &Arc<str>) {
         if self.state.group_totals(self.rows, group).is_some() {
             self.adopt_group(group);
         }
@@ -77,17 +77,17 @@ impl ApplyContext<'_> {
     }
 
     /// Gives a job that finished at level 11 a membership in each batch whose counts include the job.
-    pub(in crate::context) fn adopt_legacy_member(&mut self, job: &Job, spec: &Spec) {
+    pub fn adopt_legacy_member(&mut self, job: &Job, spec: &Spec) {
         spec.groups.iter().for_each(|group| self.adopt_legacy_member_of(job, spec, group));
     }
 
-    pub(in crate::context) fn adopt_legacy_member_of(&mut self, job: &Job, spec: &Spec, group: &Arc<str>) {
+    pub fn adopt_legacy_member_of(&mut self, job: &Job, spec: &Spec, group: &Arc<str>) {
         if let Some(GroupEntry::CountedIn(counted_in)) = self.read(keys::Group(group.clone(), job.id)) {
             self.adopt_counted_member(job, group, counted_in, role(spec, group));
         }
     }
 
-    pub(super) fn adopt_counted_member(&mut self, job: &Job, group: &Arc<str>, counted_in: Index, role: BatchRole) {
+    pub fn adopt_counted_member(&mut self, job: &Job, group: &Arc<str>, counted_in: Index, role: BatchRole) {
         self.state.changes.put(keys::Group(group.clone(), job.id), GroupEntry::Listed);
         self.adopt_legacy_totals(group);
         let Some(id) = self.read(keys::CurrentBatch(group.clone(), SHARED_OWNER.into())) else { return };

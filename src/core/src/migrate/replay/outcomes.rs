@@ -6,7 +6,7 @@ use crate::{context::ApplyContext, rows::workflow::PendingOutcome, state::workfl
 
 impl ApplyContext<'_> {
     /// Copies the whole outcome to every waiting step immediately.
-    pub(in crate::context) fn copy_outcome_to_parents(&mut self, id: JobId) {
+    pub fn copy_outcome_to_parents(&mut self, id: JobId) {
         let slots: Vec<ChildSlot> = self.state.waits.slots_of(id).collect();
         let Some(outcome) = self.child_outcome(id) else { return };
         for slot in slots {

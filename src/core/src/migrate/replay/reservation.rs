@@ -22,8 +22,8 @@ use crate::{
         reservation::{release, store},
     },
     context::ApplyContext,
+    migrate::replay::starvation::{CANDIDATES_MAX, RESERVATION_MS},
     scheduler::{
-        legacy::starvation::{CANDIDATES_MAX, RESERVATION_MS},
         placement::claim_accepts,
         search::{Search, Tentative},
         selection::size_preferences,

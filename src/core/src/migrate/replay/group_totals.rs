@@ -94,7 +94,7 @@ impl ApplyContext<'_> {
     }
 
     /// Starts putting the rest of a group on hold if this job's failure reached its failure limit.
-    pub(in crate::context) fn check_failure_limit(&mut self, id: JobId, max_fails: u32) {
+    pub fn check_failure_limit(&mut self, id: JobId, max_fails: u32) {
         if self.state.rules().batches {
             return;
         }
@@ -108,7 +108,7 @@ impl ApplyContext<'_> {
     }
 
     /// Continues putting groups on hold, up to the entry's remaining budget. The next tick does the rest.
-    pub(in crate::context) fn hold_failed_groups(&mut self) {
+    pub fn hold_failed_groups(&mut self) {
         while self.can_wake()
             && let Some((group, after)) = self.state.halting.first_key_value()
         {

@@ -16,8 +16,8 @@ use raftq_types::{
 use crate::{
     commands::placement::start_failure::{EXCLUDED_WORKERS_MAX, Relocation, STARTUP_WINDOW_MS},
     context::{ApplyContext, attempt},
+    migrate::replay::placement::UNHEALTHY_STREAK_MIN,
     rows::{EXPOSES_THE_NODE, StartFailureStreak, WorkerRecord, keys},
-    scheduler::legacy::UNHEALTHY_STREAK_MIN,
     state::State,
 };
 

@@ -14,18 +14,17 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{
-        legacy::{
-            reservation::{self, ReservationStatus},
-            start_failure,
-        },
-        placement::{
-            self,
-            claim_context::{ClaimContext, can_prefetch},
-        },
+    commands::placement::{
+        self,
+        claim_context::{ClaimContext, can_prefetch},
     },
     context::ApplyContext,
-    scheduler::{legacy::needs, placement::claim_accepts},
+    migrate::replay::{
+        placement::needs,
+        reservation::{self, ReservationStatus},
+        start_failure,
+    },
+    scheduler::placement::claim_accepts,
     state::{indexes::JobClass, ready::Rank},
 };
 

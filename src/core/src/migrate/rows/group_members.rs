@@ -3,8 +3,8 @@
 use raftq_types::{ids::JobId, job::Job, limits};
 
 use crate::{
-    commands::legacy::kick,
     context::ApplyContext,
+    migrate::replay::kick,
     rows::{GroupEntry, UpgradeProgress, keys},
 };
 

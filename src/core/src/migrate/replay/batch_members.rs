@@ -21,7 +21,7 @@ use crate::{
 pub struct InheritedPlaces(BTreeMap<JobId, Vec<Membership>>);
 
 impl ApplyContext<'_> {
-    pub(in crate::context) fn join_batches_by_spec(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+    pub fn join_batches_by_spec(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
         let mut inherited = self.inherit_from_parent(spec, origin);
         for membership in self.batches.inherited_places.0.remove(&id).unwrap_or_default() {
             if !membership.is_in_group() || spec.groups.contains(&self.batch(membership.batch).group) {
@@ -60,7 +60,7 @@ impl ApplyContext<'_> {
             .collect()
     }
 
-    pub(in crate::context) fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {
+    pub fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {
         memberships.iter().for_each(|membership| self.schedule_expiry(membership.batch));
         let counted = memberships.into_iter().filter(|membership| membership.is_counted());
         self.batches
@@ -69,14 +69,7 @@ impl ApplyContext<'_> {
             .insert(successor, counted.map(|membership| membership.inherited_from(id)).collect());
     }
 
-    pub(in crate::context) fn enroll_by_spec(
-        &mut self,
-        id: JobId,
-        spec: &Spec,
-        group: &Arc<str>,
-        owner: &Arc<str>,
-        arrival: Arrival,
-    ) {
+    pub fn enroll_by_spec(&mut self, id: JobId, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) {
         let finished = self.live_job(id).is_none().then(|| self.finished_job(id)).flatten();
         let mut memberships = match &finished {
             Some(job) => self.finished_memberships(job, spec),
@@ -103,12 +96,7 @@ impl ApplyContext<'_> {
         self.record_outcome(&job, job.status(), memberships, &[membership]);
     }
 
-    pub(in crate::context) fn complete_memberships_by_spec(
-        &mut self,
-        id: JobId,
-        spec: &Spec,
-        mut memberships: Vec<Membership>,
-    ) {
+    pub fn complete_memberships_by_spec(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
         let mut joined = Vec::new();
         for membership in &mut memberships {
             let batch = self.reactivate_batch(membership.batch);

@@ -2,8 +2,6 @@
 //!
 //! Each function has its own definition of the workers that count. Do not make them consistent.
 
-pub mod starvation;
-
 use raftq_types::{
     job::{Job, JobShape, Needs},
     needs::{self, ResourceSelector},

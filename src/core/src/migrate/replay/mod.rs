@@ -1,0 +1,18 @@
+//! The behavior of feature levels that are only replayed. [Never correct it](super).
+
+pub mod archive;
+pub mod batch_members;
+pub mod cardinality;
+pub mod claim;
+pub mod counters;
+mod group_totals;
+pub mod kick;
+mod outcomes;
+pub mod pause_role;
+pub mod placement;
+mod reader_scans;
+pub mod reservation;
+pub mod retention;
+pub mod settle;
+pub mod start_failure;
+pub mod starvation;
