@@ -61,7 +61,7 @@ impl Branch {
         let mut commands: Vec<Command> = (0..TOKENS).map(|number| create(number, clocks.wall, random)).collect();
         commands.push(Command::Token(TokenChange::Revoke { id: id(0) }));
         let modes = [AuthMode::Require, AuthMode::Observe, AuthMode::RequireApart, AuthMode::RequireSameUser];
-        let known = if level.rules().command_isolation { &modes[..] } else { &modes[..2] };
+        let known = if level >= FeatureLevel(5) { &modes[..] } else { &modes[..2] };
         commands.push(Command::AuthMode(*known.choose(random).expect("there are modes")));
 
         let requests = commands.into_iter().map(by_root).collect();
@@ -105,7 +105,7 @@ fn change(level: FeatureLevel, now: WallMs, random: &mut StdRng) -> TokenChange 
     match random.random_range(0..4) {
         0 => TokenChange::Revoke { id },
         1 => TokenChange::Expire { id, at: WallMs(now.0 + random.random_range(0..1_000)) },
-        2 if level.rules().token_edits => {
+        2 if level >= FeatureLevel(6) => {
             let roles = Some(roles(random));
             let queues = Some(queues(random));
             let run_as = random.random_bool(0.3).then(|| run_as(random));

@@ -25,7 +25,10 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
 
 /// The files of the core's `migrate` module count toward the layer whose rule they replace, by default `commands`.
 const MIGRATE_LAYERS: &[(&str, &[&str])] = &[
-    ("context", &["batch_members", "batches", "counters", "group_totals", "outcomes", "pause_role", "reader_scans"]),
+    (
+        "context",
+        &["batch_members", "batches", "counters", "group_totals", "outcomes", "pause_role", "progress", "reader_scans"],
+    ),
     ("scheduler", &["placement", "starvation"]),
 ];
 

@@ -3,6 +3,8 @@
 //!
 //! The checks are plain text searches on purpose. They are easy to bypass, but their failures are easy to understand.
 
+use raftq_types::feature_level::FeatureLevel;
+
 use crate::source::{Source, read, root, sources};
 
 const FILE_LINES_MAX: usize = 600;
@@ -57,6 +59,27 @@ fn the_core_is_pure() {
         let code = file.production();
         let used = NONDETERMINISTIC.iter().filter(|word| has_word(&code, word));
         used.map(|word| format!("the state machine must not use {word}")).collect()
+    });
+}
+
+/// A node serves only levels at which these rules are all active, so any other reader has a dead branch.
+#[test]
+fn only_the_state_machine_reads_old_rules() {
+    let table = read("src/types/src/feature_level.rs");
+    let first_open_level = format!("    {} => {{", FeatureLevel::OLDEST_SERVED.0 + 1);
+    let (old_levels, _) = table.split_once(&first_open_level).expect("the table has the open level");
+    let names = old_levels.lines().filter_map(|line| line.trim().strip_suffix(','));
+    let rules: Vec<&str> = names.filter(|name| name.chars().all(is_word)).collect();
+    assert!(rules.contains(&"entry_budget"), "cannot find the rules in the table: {rules:?}");
+
+    let mut files = all_sources();
+    files.retain(|file| !["src/core/", "src/types/", "tests/model/"].iter().any(|path| file.path.starts_with(path)));
+    check(&files, |file| {
+        // rustfmt can put a field on a line of its own.
+        let code = file.text.lines().map(str::trim).collect::<Vec<_>>().join(" ").replace(" .", ".");
+        let is_read =
+            |rule: &&&str| ["rules.", "rules()."].iter().any(|owner| has_word(&code, &format!("{owner}{rule}")));
+        rules.iter().filter(is_read).map(|rule| format!("only the state machine may read the rule {rule}")).collect()
     });
 }
 

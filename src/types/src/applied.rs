@@ -14,7 +14,7 @@ use crate::{
     command::{EntryClocks, deploy::DeployChange},
     feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{CancelSignal, ChildResult, JobState, LeaderTerm, Status},
+    job::{CancelSignal, JobState, LeaderTerm, Status},
     refusal::Refusal,
     schedule::Taken,
     settings::{Drain, Pool},
@@ -281,13 +281,4 @@ pub struct ObservedDenial {
     /// The name of the command.
     pub verb: &'static str,
     pub reason: &'static str,
-}
-
-/// Converts the submission results of child jobs into the form stored in the parent's result.
-pub fn to_child_results(results: Vec<Result<Submitted, Refusal>>, rules: &Rules) -> Vec<ChildResult> {
-    let convert = |result: Result<Submitted, Refusal>| match result {
-        Ok(submitted) => ChildResult::Submitted(submitted.id),
-        Err(refusal) => ChildResult::rejected(refusal, rules),
-    };
-    results.into_iter().map(convert).collect()
 }

@@ -5,7 +5,9 @@
 //! `State::apply` uses the behavior only while that rule is active. The leader raises the level with a dedicated entry
 //! once every member supports the next level. Level 1 is the behavior of the first release.
 //!
-//! The table in this file is the only code that knows which level enables which rule.
+//! The table in this file is the only code that knows which level enables which rule. Nodes serve only from
+//! [`FeatureLevel::OLDEST_SERVED`], so only the state machine may read a rule up to that level (`tests/repo/lint.rs`).
+//! A variant or field that a level has merely added needs no rule, because no earlier entry contains it.
 
 use serde::{Deserialize, Serialize};
 
@@ -34,8 +36,6 @@ macro_rules! rules {
 
 rules! {
     2 => {
-        /// Child jobs can be deferred while the queue is not accepting jobs.
-        deferred_children,
         /// A job with `run_at` waits for a tick even if it is due, so a wrong clock cannot release the job.
         run_at_waits_for_tick,
         /// A schedule records processed occurrences and continues after the clock moves backward.
@@ -54,14 +54,6 @@ rules! {
         pool_runs_exec_to_files,
     }
     4 => {
-        /// Tokens ([`crate::access`]).
-        tokens,
-        /// A finish can delete its job. A release or bury can change the priority.
-        lease_modifiers,
-        /// A pause can expire automatically.
-        timed_pauses,
-        /// A claim by ID can take delayed and buried jobs, and jobs in paused queues.
-        claim_any_state,
         /// A job with `needs_override` 2 retains its requests after running out of memory or time.
         own_needs_are_never_raised,
         /// A submission can skip jobs whose unique key has succeeded.
@@ -74,8 +66,6 @@ rules! {
         pool_runs_exec_as,
     }
     5 => {
-        /// Requiring tokens also specifies whether pools can run commands as the node's own user.
-        command_isolation,
         /// Child jobs belong to the parent's submitter and are authorized as that user.
         children_belong_to_submitter,
         /// Other users' tokens cannot read or change a worker's registration and leases.
@@ -90,18 +80,12 @@ rules! {
         bounded_job_texts,
         /// Deferred jobs wait while the queue is not accepting any jobs.
         deferred_children_wait_at_zero_capacity,
-        /// Work that panics on all members is skipped ([`crate::command::panic_record`]).
-        panic_isolation,
         /// Actions that affect all queues require a token with access to all queues.
         cluster_actions_need_all_queues,
         /// Observe mode records whose token holds a lease or registered a worker.
         observe_mode_records_owners,
-        /// A token's permissions can be edited.
-        token_edits,
     }
     7 => {
-        /// Nodes complete the unique keys that are derived from a command.
-        nodes_complete_unique_keys,
         /// A job's failure hook is authorized as the job's submitter.
         failure_hooks_run_as_submitter,
         /// A rejected kick, edit or claim by ID does not mention jobs that the token cannot see.
@@ -190,16 +174,12 @@ rules! {
         unreachable_floors_lapse,
         /// A dependency of a deferred job is deleted only after it finishes, and its status still applies.
         deferred_dependencies_are_protected,
-        /// An edit can declare that it sets the resource requests, regardless of its other changes.
-        explicit_needs_edits,
     }
     11 => {
         /// One function decides which workers can run a job, and claims search an index instead of all classes.
         unified_placement,
         /// A worker that lacks what a job needs stays excluded, and no worker is throttled.
         lasting_exclusions,
-        /// Workers report typed facts about an attempt ([`crate::command::AttemptFacts`]).
-        attempt_facts,
         /// A hold preserves a job's start time, and a replaced job stores its successor.
         independent_wait_facts,
         /// Only the number of live jobs bounds job classes and implicit limit groups.
@@ -210,8 +190,6 @@ rules! {
         conflict_policies,
         /// A worker registers typed capabilities, and can be paused or evicted.
         worker_controls,
-        /// Jobs request named resources ([`crate::resources`]).
-        named_resources,
         /// Limit groups can have a rate and can be delayed ([`crate::rate`]).
         rate_limits,
         /// Jobs have a tenant, and tenants take turns in fair queues.
@@ -228,24 +206,18 @@ rules! {
         worker_prefetch,
     }
     12 => {
-        /// While tokens are required, a request that reached the API without a token is rejected.
-        anonymous_requests_are_rejected,
         /// A job's history records that the job may have run if its worker was lost after prefetching it.
         lost_prefetch_is_recorded,
         /// A departed worker stays known even if an identical worker remains, which a job may exclude.
         identical_workers_depart,
         /// A leader change rechecks which jobs can run, because a different pool now claims them.
         leader_change_rechecks_jobs,
-        /// A token can have the role `backup`.
-        backup_role,
         /// Responses and rows contain the typed cause of a rejection instead of text ([`crate::refusal`]).
         typed_rejections,
         /// A claim stops granting jobs once they reach [`crate::limits::CLAIM_BYTES_MAX`].
         claims_are_bounded_in_bytes,
         /// A claim can start only the jobs that could be rerun, and `start` always renews the lease.
         offers,
-        /// A release states what happened ([`crate::command::ReleaseCause`]).
-        release_causes,
         /// Ops have time limits, and a lease is not renewed beyond the grace period of a stop request.
         enforced_stops,
         /// A hold or cancellation recalls a prefetched job. A job that one more loss would fail is not prefetched.
@@ -255,10 +227,6 @@ rules! {
         /// A tick sizes its retention step by the backlog, and deletes due jobs without archiving them first. Plain
         /// jobs are deleted by span.
         retention_follows_backlog,
-        /// A lease records the process that claimed it, so that the leases of a dead process can be expired together.
-        instances,
-        /// Jobs record steps, suspend themselves and receive signals ([`crate::workflow`]).
-        workflows,
         /// A group's outcome belongs to a stored batch of one user, which deleting its jobs does not change.
         batches,
         /// A grant names its GPUs, a retry avoids the GPUs that just failed, and a single GPU can be paused.
@@ -271,8 +239,6 @@ rules! {
         superseded_jobs_stop,
         /// A `replace` conflict within one submission is detected before any job is created.
         replacements_are_planned,
-        /// A token can fix the tenant of its jobs.
-        token_tenants,
         /// The policy caps how long a lease holder can delay a limit group.
         limit_delays_are_capped,
         /// Limit groups that jobs only refer to do not use up the operators' quota.
@@ -297,8 +263,6 @@ rules! {
         placement_waits_are_bounded,
         /// A job stores the user that its token forces, and its descendants inherit that user.
         forced_users_are_inherited,
-        /// Machines join with join tokens, and joined workers renew their own tokens.
-        join_tokens,
         /// A retried step uses a shared child that has succeeded since it failed the step.
         repaired_children_are_reused,
         /// A job that a submission returns is a member of the submitter's batch, whatever the job's own groups are.
@@ -306,26 +270,18 @@ rules! {
         membership_defines_batches,
         /// A rerun or a replacement takes a job's place in batches and in waiting steps, whatever that job's status is.
         successors_take_places,
-        /// A GPU is paused on its host instead of under the name of a worker.
-        gpu_pauses_belong_to_hosts,
         /// A request can start a batch, and each run of a schedule has its own batches.
         runs_own_batches,
         /// Every step ends with a recorded outcome, a workflow without attempts gets a final run, and a worker can read
         /// only the steps that have changed.
         step_outcomes,
-        /// A job's log carries the values that the job emits ([`crate::stream`]).
-        streams,
         /// Workers declare what they claim, failures have a summary, and deploys own schedules and limits.
         applications,
-        /// A queue can have its own retention, which also finishes failed jobs ([`crate::retention`]).
-        queue_retention,
     }
     14 => {
         /// A submission that finds or repairs a member reopens its batch, so splitting a list never changes a batch.
         /// The limit on a job's batches does not reject a submission that adds none.
         resubmissions_reopen_batches,
-        /// Every member accepts requests that another member forwards from its admin socket.
-        admin_tickets,
         /// A job has one mailbox, which a successor can take over, and workers report what their handlers have
         /// received.
         receipts,
@@ -336,8 +292,6 @@ rules! {
         /// for postponed wakeups that could outrank its jobs. A split change wakes no workflow before its turn.
         /// Retention finds the readers of results in memory.
         splits_preserve_results,
-        /// A job fails without a claim once it has missed its start deadline.
-        start_deadlines,
         /// A claim that lists only the generic Python kind receives the calls of every function.
         function_routing,
         /// Joined workers inherit the queues of their join token, and a departed one gives up its name and, at the limit,
@@ -350,8 +304,6 @@ rules! {
         dependencies_follow_repairs,
         /// A schedule records its runs, whose outcomes include their batches.
         run_outcomes,
-        /// A deploy can declare the settings of queues.
-        declared_queues,
         /// The role `operate` can pause and resume a queue.
         operators_pause_queues,
     }
@@ -388,8 +340,6 @@ rules! {
         /// A workflow goes on as the same work: its continuations keep its options and its removal on success, and
         /// neither a cancellation nor a full mailbox strands a signal.
         successors_keep_work,
-        /// A value that a workflow emits outside steps is identified by its place ([`crate::stream`]).
-        values_have_places,
         /// Retention keeps the children that a retry of their parent would otherwise start over.
         retention_spares_children,
     }
@@ -397,7 +347,7 @@ rules! {
 }
 
 impl FeatureLevel {
-    /// The level of a new cluster.
+    /// The level of an empty state. A new cluster raises it before it serves a request.
     pub const FIRST: Self = Self(1);
     /// The oldest level at which a node serves requests. Entries of older levels are only replayed.
     pub const OLDEST_SERVED: Self = Self(15);

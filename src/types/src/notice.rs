@@ -9,9 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    feature_level::Rules,
     ids::{Index, JobId, WallMs},
-    refusal::{Refusal, legacy},
+    refusal::Refusal,
     text,
 };
 
@@ -49,16 +48,6 @@ pub enum FailureNotice {
         at: WallMs,
         job: JobId,
     },
-}
-
-impl FailureNotice {
-    pub fn rejected_slot(schedule: Arc<str>, at: WallMs, slot: &str, refusal: Refusal, rules: &Rules) -> Self {
-        if !rules.typed_rejections {
-            let why = format!("slot {slot} got no job: {}", legacy::stored_text(&refusal, rules)).into();
-            return Self::Slot { schedule, at, why };
-        }
-        Self::RejectedSlot { schedule, at, slot: slot.into(), refusal }
-    }
 }
 
 /// The notices for which no job has been submitted yet, oldest first.

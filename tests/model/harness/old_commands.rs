@@ -4,9 +4,12 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange, WorkerChange},
+    command::{
+        AttemptFacts, Claim, ClaimTarget, Command, LeaseAction, LeaseActionModifier, ScheduleChange, WorkerChange,
+    },
     feature_level::FeatureLevel,
     job::{Spec, is_command},
+    resources::Supplies,
 };
 
 pub fn shape_for_level(command: &mut Command, level: FeatureLevel) {
@@ -47,7 +50,7 @@ fn shape_claim(claim: &mut Claim, level: u32) {
         claim.instance = 0;
     }
     if level < 11 {
-        claim.named_resources = Default::default();
+        claim.named_resources = Supplies::default();
         claim.largest_first = false;
 
         // Only the pool prefetched. A claim must request a job, so a worker without a free slot claimed from no queue.
@@ -74,7 +77,7 @@ fn shape_action(action: &mut LeaseAction, level: u32) {
             if let Some(report) = action.report_mut().filter(|_| level < 13) {
                 report.summary = None;
                 if level < 11 {
-                    report.facts = Default::default();
+                    report.facts = AttemptFacts::default();
                 }
             }
         }

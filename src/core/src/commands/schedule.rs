@@ -20,6 +20,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{self, environment},
     context::{ApplyContext, notices},
+    migrate::replay,
     rows::keys,
 };
 
@@ -258,7 +259,16 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
             SlotOutcome::Refused(refusal) => {
                 let schedule = to.name.clone();
                 let rules = context.state.rules();
-                let notice = FailureNotice::rejected_slot(schedule, slot.at, &slot.text, refusal.clone(), rules);
+                let notice = if rules.typed_rejections {
+                    FailureNotice::RejectedSlot {
+                        schedule,
+                        at: slot.at,
+                        slot: (*slot.text).into(),
+                        refusal: refusal.clone(),
+                    }
+                } else {
+                    replay::rejections::rejected_slot(schedule, slot.at, &slot.text, refusal, rules)
+                };
                 notices::record_skipped_slot(context, &to.name, notice);
             }
             SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => {}

@@ -59,7 +59,7 @@ use crate::{
         view::{NOTHING_PREDICTED, RequestView},
     },
     migrate::replay::{counters::EntryCounters, starvation::Moment},
-    rows::{FinishedJob, Meter, RowReader, TypedKey, UpgradeProgress, keys},
+    rows::{FinishedJob, Meter, RowReader, TypedKey},
     state::{State, indexes::JobClass},
 };
 
@@ -135,27 +135,6 @@ impl<'a> ApplyContext<'a> {
         if self.state.rules().leader_change_rechecks_jobs {
             unschedulable::request_recheck(self);
         }
-    }
-
-    /// In the first entry at feature level 11 or higher, records which older jobs the ticks must count and index.
-    fn begin_upgrade_if_due(&mut self) {
-        if !self.state.rules().group_outcomes || self.state.upgrade.is_some() {
-            return;
-        }
-
-        let has_finished_jobs = self.state.counters.ended > 0;
-        let has_jobs = has_finished_jobs || !self.state.live.is_empty();
-        self.set_upgrade(UpgradeProgress {
-            started_at: self.wall(),
-            last_job: self.state.counters.last_job,
-            next: has_finished_jobs.then_some(JobId(0)),
-            next_to_index: has_jobs.then_some(JobId(0)),
-        });
-    }
-
-    pub fn set_upgrade(&mut self, progress: UpgradeProgress) {
-        self.state.upgrade = Some(progress);
-        self.state.changes.put(keys::Upgrade, progress);
     }
 
     pub fn into_effects(mut self) -> Vec<Effect> {

@@ -211,6 +211,6 @@ pub fn format_row(key: &RowKey, row: &Row) -> Option<String> {
 }
 
 fn old(refusal: &Refusal) -> String {
-    raftq_types::job::ChildResult::rejected(refusal.clone(), raftq_types::feature_level::FeatureLevel(5).rules())
+    crate::migrate::replay::rejections::rejected_child(refusal, raftq_types::feature_level::FeatureLevel(5).rules())
         .to_string()
 }

@@ -25,7 +25,7 @@ impl NodeCore {
             None => format!("{ALL_MEMBERS_UPGRADED} and none of them has pinned the level with feature_level_max"),
         };
 
-        // The rejection can reach the log or a peer, so it must use a variant that older members can decode.
+        // The typed cause has no field for the condition.
         Refusal::Busy { message: needs_upgrade_message(feature, &condition).into() }
     }
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{codec::extension::extended_layout, feature_level::FeatureLevel, ids::WallMs};
+use crate::{codec::extension::extended_layout, ids::WallMs};
 
 pub const ID_BYTES: usize = 8;
 
@@ -211,14 +211,6 @@ impl AuthMode {
             Self::Observe => "observe",
             Self::Require | Self::RequireApart | Self::RequireSameUser => "require",
         }
-    }
-
-    /// Returns the variant that requires tokens and that members at `level` can decode.
-    pub fn requiring(level: FeatureLevel, same_user: bool) -> Self {
-        if !level.rules().command_isolation {
-            return Self::Require;
-        }
-        if same_user { Self::RequireSameUser } else { Self::RequireApart }
     }
 
     /// Splits the mode into the base mode and whether commands can run as the node's own user.

@@ -10,7 +10,6 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec::extension::extended_layout,
     command::Free,
-    feature_level::Rules,
     ids::{ClusterMs, JobId, WallMs},
     job::Json,
     resources::{DeviceIds, Supplies},
@@ -170,32 +169,4 @@ pub struct WorkerCapabilities {
 /// Returns the name under which a node's pool registers and claims jobs.
 pub fn pool_name(node: u64) -> Arc<str> {
     format!("pool-{node}").into()
-}
-
-impl WorkerRegistration {
-    /// Converts the registration to a variant that all members can decode under these rules.
-    pub fn into_change(mut self, rules: &Rules) -> WorkerChange {
-        if !rules.devices {
-            self.gpu_ids.clear();
-        }
-        if !rules.applications {
-            self.claims = None;
-        }
-        if !rules.gpu_pauses_belong_to_hosts {
-            self.gpu_host = None;
-        }
-        if rules.worker_controls {
-            return WorkerChange::Register(Box::new(self));
-        }
-
-        self.queues.retain(|queue| rules.workers_can_serve_no_queue || **queue != *NO_QUEUE);
-        let Self { id, info, ttl_ms, resources, queues, capabilities: _, gpu_ids: _, claims: _, gpu_host: _ } = self;
-        match ttl_ms {
-            None => WorkerChange::Pool { id, info, resources: resources.unwrap_or_default() },
-            Some(ttl_ms) if queues.is_empty() || !rules.workers_declare_queues => {
-                WorkerChange::Put { id, info, ttl_ms, resources }
-            }
-            Some(ttl_ms) => WorkerChange::Serving { id, info, ttl_ms, resources, queues },
-        }
-    }
 }

@@ -2,12 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    feature_level::Rules,
-    ids::JobId,
-    refusal::{Refusal, legacy},
-    text::truncate_text,
-};
+use crate::{ids::JobId, refusal::Refusal, text::truncate_text};
 
 /// The code of a deferred child job.
 pub const DEFERRED_CODE: &str = "kept";
@@ -31,12 +26,7 @@ pub enum ChildResult {
 }
 
 impl ChildResult {
-    pub fn rejected(refusal: Refusal, rules: &Rules) -> Self {
-        if !rules.typed_rejections {
-            let max = if rules.bounded_job_texts { REJECTION_BYTES_MAX } else { usize::MAX };
-            let message = truncate_text(&legacy::stored_text(&refusal, rules), max).into();
-            return Self::Legacy { code: refusal.code().into(), message };
-        }
+    pub fn rejected(refusal: Refusal) -> Self {
         Self::Rejected(Box::new(match refusal {
             Refusal::Drained { by, reason, since_ms } => {
                 let reason = reason.map(|reason| truncate_text(&reason, REJECTION_BYTES_MAX).into());
@@ -47,11 +37,8 @@ impl ChildResult {
     }
 
     /// Returns the result of a job that is deferred because the queue is full or drained.
-    pub fn deferred(refusal: &Refusal, rules: &Rules) -> Self {
+    pub fn deferred(refusal: &Refusal) -> Self {
         let is_full = matches!(refusal, Refusal::QueueFull { .. });
-        if !rules.typed_rejections {
-            return Self::Legacy { code: DEFERRED_CODE.into(), message: legacy::deferral_text(is_full).into() };
-        }
         if is_full { Self::AwaitsCapacity } else { Self::AwaitsUndrain }
     }
 

@@ -138,7 +138,7 @@ impl Refusal {
         Self::Invalid { field: field.into(), message: message.into() }
     }
 
-    /// Returns the form that every member can decode and produces under these rules.
+    /// Returns the form that the state machine produces under these rules.
     pub fn for_level(mut self, rules: &Rules) -> Self {
         self.downgrade(rules);
         self

@@ -1,9 +1,5 @@
 use super::*;
-use crate::{
-    codec::{self, Format},
-    feature_level::FeatureLevel,
-    job::FinalStatuses,
-};
+use crate::{feature_level::FeatureLevel, job::FinalStatuses};
 
 fn cycle(jobs: &[BatchLabel], omitted: u64) -> Refusal {
     FieldCause::DependencyCycle { cycle: Cycle { jobs: jobs.into(), omitted } }.at("depends")
@@ -95,14 +91,4 @@ fn short_cycle_with_long_names_counts_omitted_jobs() {
     assert_eq!(cycle(&vec![long.clone(); 5], 0).short(), cycle(&vec![long.clone(); 2], 2));
     assert_eq!(cycle(&vec![long.clone(); 3], 0).short(), cycle(std::slice::from_ref(&long), 1));
     assert_eq!(cycle(&vec![long.clone(); 10], 4).short(), cycle(&vec![long; 2], 12));
-}
-
-#[test]
-fn child_result_before_level_12_has_the_bytes_of_a_result() {
-    use crate::job::ChildResult;
-
-    let rules = FeatureLevel(11).rules();
-    let results = [ChildResult::Submitted(JobId(7)), ChildResult::rejected(Constraint::NoOps.at("ops"), rules)];
-    let old = [Ok(JobId(7)), Err(("invalid", "ops: a job needs at least one op"))];
-    assert_eq!(codec::encode(Format::ROW, &results), codec::encode(Format::ROW, &old));
 }

@@ -11,65 +11,14 @@ use crate::{
     ids::{NUMBER_LIMIT, Priority},
     job::{
         Depends, GRACE_MS_MAX, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, StartTime,
-        is_command, needs_override,
+        needs_override,
     },
     limits::{self, check_count, check_name, check_queue, check_range, check_text},
     refusal::{Constraint, Refusal, StateCause, Syntax},
     resources,
 };
 
-/// Rejects failure hooks until every member can decode them.
-pub fn check_failure_commands(level: FeatureLevel) -> Result<(), Refusal> {
-    require(level.rules().failure_hooks, "on_failure_run")
-}
-
-/// Rejects tokens until every member can decode them.
-pub fn check_tokens(level: FeatureLevel) -> Result<(), Refusal> {
-    require(level.rules().tokens, "tokens")
-}
-
-/// Rejects a feature whose rule is not active yet.
-pub fn require(is_active: bool, feature: &str) -> Result<(), Refusal> {
-    if is_active {
-        return Ok(());
-    }
-    Err(StateCause::NeedsUpgrade { feature: feature.into() }.into())
-}
-
-/// Rejects token edits until every member can decode them.
-pub fn check_token_edits(level: FeatureLevel) -> Result<(), Refusal> {
-    require(level.rules().token_edits, "token edits")
-}
-
 impl Spec {
-    /// Rejects a spec that requires a higher feature level than `level`.
-    pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
-        let rules = level.rules();
-        require(rules.group_dependencies || !self.names_a_group(), "a dependency on a group")?;
-
-        let mut depends = self.ops.iter().flat_map(|op| &op.depends);
-        let awaits_outcome = depends.any(|depend| matches!(depend.on, JobRef::Group(_)) && !depend.accept.is_empty());
-        require(rules.failure_hooks || self.policy.on_failure.command().is_none(), "on_failure_run")?;
-        require(rules.group_outcomes || !awaits_outcome, "a dependency on the outcome of a group")?;
-        require(rules.group_outcomes || self.policy.max_fails.is_none(), "max_fails")?;
-
-        require(rules.enforced_stops || self.policy.grace_ms.is_none(), "grace_s")?;
-        require(rules.start_deadlines || self.policy.start_deadlines_ms.is_empty(), "expire_ms")?;
-        let limits_application = self.policy.time_limits_ms.keys().any(|op| !self.runs_command(*op));
-        require(rules.enforced_stops || !limits_application, "timeout_s for this kind")?;
-
-        require(rules.forced_users_are_inherited || self.forced_user.is_none(), "run_as for descendants")?;
-        require(rules.keyed_rows || self.revision.is_none(), "revisions")?;
-        require(rules.tenants || self.tenant.is_none(), "tenant")?;
-        require(rules.named_resources || self.resources.is_empty(), "resources")?;
-        require(rules.rate_limits || self.rates.is_empty(), "a rate limit")?;
-        require(rules.conflict_policies || (self.on_conflict.is_none() && !self.unique_until_start), "on_conflict")
-    }
-
-    fn runs_command(&self, op: u32) -> bool {
-        self.ops.get(op as usize).is_some_and(|op| is_command(&op.kind))
-    }
-
     /// Validates the spec under the newest rules.
     pub fn check(&self) -> Result<(), Refusal> {
         self.check_under(FeatureLevel::NEWEST.rules())

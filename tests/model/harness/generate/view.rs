@@ -18,7 +18,7 @@ use crate::harness::{
 };
 
 pub trait StateView {
-    fn rules(&self) -> &'static Rules;
+    fn level(&self) -> FeatureLevel;
     /// Whether the commands can refer to the outcome of a batch. The model has no batches.
     fn has_batches(&self) -> bool;
     fn index(&self) -> Index;
@@ -35,6 +35,10 @@ pub trait StateView {
     fn schedule_position(&self, name: &str) -> Option<(Index, NextSlot)>;
     fn notices(&self) -> &PendingNotices;
 
+    fn rules(&self) -> &'static Rules {
+        self.level().rules()
+    }
+
     fn job(&self, id: JobId) -> Option<JobSummary> {
         self.jobs().find(|job| job.id == id)
     }
@@ -50,8 +54,8 @@ pub struct JobSummary {
 }
 
 impl StateView for Model {
-    fn rules(&self) -> &'static Rules {
-        FeatureLevel::NEWEST.rules()
+    fn level(&self) -> FeatureLevel {
+        FeatureLevel::NEWEST
     }
 
     fn has_batches(&self) -> bool {
@@ -100,8 +104,8 @@ impl StateView for Model {
 }
 
 impl StateView for Replica {
-    fn rules(&self) -> &'static Rules {
-        self.state.level().rules()
+    fn level(&self) -> FeatureLevel {
+        self.state.level()
     }
 
     fn has_batches(&self) -> bool {

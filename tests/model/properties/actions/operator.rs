@@ -65,7 +65,7 @@ pub fn set_retention(run: &mut Run) {
         finish_failed_after_ms: Some(pick(&mut run.random, &[None, Some(0), Some(60_000)])),
         failed_jobs_max: Some(pick(&mut run.random, &[None, Some(0), Some(2)])),
     };
-    if run.replica.state.rules().queue_retention {
+    if run.replica.state.level().0 >= 13 {
         run.send("ops", Command::Retention { queue: "default".into(), change });
     }
 }
@@ -91,7 +91,7 @@ pub fn deploy(run: &mut Run) {
         dry_run: run.random.random_bool(0.2),
     };
 
-    if run.replica.state.rules().declared_queues && deploy.prune {
+    if run.replica.state.level().0 >= 14 && deploy.prune {
         let retention = RetentionChange { failed_jobs_max: Some(Some(2)), ..RetentionChange::default() };
         let queues = [("default".into(), DeclaredQueue { fair: Some(&*deploy.application == "shop"), retention })];
         run.send("ops", Command::DeployWithQueues(Box::new(deploy), queues.into()));

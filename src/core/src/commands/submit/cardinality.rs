@@ -99,19 +99,10 @@ fn check_limits(state: &State, planned: &BTreeSet<Arc<str>>, added: &[Arc<str>])
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with
 /// a new group repeats an unsuccessful search, so each search is charged to the entry's budget.
 pub fn evict_unused_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
-    evict_limit_groups(context, jobs);
-    evict_resource_groups(context, jobs);
-}
-
-fn evict_limit_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
-    let limit_groups = context.state.limits.all().len();
-    let may_fill = limit_groups + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
-    if !context.state.rules().unbounded_classes && context.can_search_groups() && may_fill {
-        let needed_groups = jobs.iter().flatten().flat_map(|spec| &spec.limits).map(|(name, _)| name);
-        if replay::cardinality::evict_limit_groups(context.state, &needed_groups.collect::<BTreeSet<_>>()) {
-            context.count_group_search(limit_groups);
-        }
+    if !context.state.rules().unbounded_classes {
+        replay::cardinality::evict_for_jobs(context, jobs);
     }
+    evict_resource_groups(context, jobs);
 }
 
 fn evict_resource_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {

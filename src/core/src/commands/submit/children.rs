@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::denial::Denial,
-    applied::to_child_results,
+    applied::Submitted,
     command::BatchItem,
+    feature_level::Rules,
     ids::{JobId, Priority},
     job::{ChildResult, Job, Reason, Spec},
     limits,
@@ -16,6 +17,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{self, deferred_children},
     context::{ApplyContext, batches::Parent},
+    migrate::replay,
     rows::keys,
 };
 
@@ -74,6 +76,23 @@ fn submit_authorized(
     match rejections.into_iter().find(|rejection| **rejection != Refusal::Aborted) {
         Some(rejection) if atomic => Err(rejection.clone()),
         _ => Ok(to_child_results(results, context.state.rules())),
+    }
+}
+
+/// Converts the submission results of child jobs into the form stored in the parent's result.
+pub fn to_child_results(results: Vec<Result<Submitted, Refusal>>, rules: &Rules) -> Vec<ChildResult> {
+    let convert = |result: Result<Submitted, Refusal>| match result {
+        Ok(submitted) => ChildResult::Submitted(submitted.id),
+        Err(refusal) => rejected_child(refusal, rules),
+    };
+    results.into_iter().map(convert).collect()
+}
+
+pub fn rejected_child(refusal: Refusal, rules: &Rules) -> ChildResult {
+    if rules.typed_rejections {
+        ChildResult::rejected(refusal)
+    } else {
+        replay::rejections::rejected_child(&refusal, rules)
     }
 }
 

@@ -18,7 +18,6 @@ use std::{
 };
 
 use raftq_types::{
-    applied,
     batch::{self, DependencyTarget},
     command::BatchItem,
     ids::JobId,
@@ -26,9 +25,11 @@ use raftq_types::{
     refusal::{FieldCause, Refusal, StateCause},
 };
 
+use super::children::{rejected_child, to_child_results};
 use crate::{
     commands::submit::{self, environment},
     context::{ApplyContext, batches::Parent},
+    migrate::replay,
     query::deferred_children::next_parent,
     rows::keys,
 };
@@ -37,7 +38,9 @@ use crate::{
 /// not been submitted yet.
 pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, cause: &Refusal) -> Vec<ChildResult> {
     let op = context.live_job(parent).expect("a job under a lease is live").current() as u32;
-    let children = vec![ChildResult::deferred(cause, context.state.rules()); jobs.len()];
+    let is_typed = context.state.rules().typed_rejections;
+    let result = if is_typed { ChildResult::deferred(cause) } else { replay::rejections::deferred_child(cause) };
+    let children = vec![result; jobs.len()];
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &context.principal)).collect();
 
     context.state.deferred_children.insert(parent, op, &jobs);
@@ -105,7 +108,7 @@ pub fn submit_next(context: &mut ApplyContext) {
     // Before feature level 7, all of the jobs are submitted at once.
     let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
     let results = submit::submit_deferred(context, &jobs);
-    let children = applied::to_child_results(results, context.state.rules());
+    let children = to_child_results(results, context.state.rules());
     store_child_results(context, parent, op, children);
 }
 
@@ -128,7 +131,7 @@ fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<S
     let part: Vec<BatchItem> = part.collect();
     let results = submit::submit_deferred(context, &part);
 
-    let results = applied::to_child_results(results, context.state.rules());
+    let results = to_child_results(results, context.state.rules());
     let mut children: BTreeMap<usize, ChildResult> = selected.iter().copied().zip(results).collect();
     reject_dependents(context, &dependencies, &mut children);
 
@@ -263,10 +266,7 @@ fn reject_dependents(
             if !children.contains_key(&position)
                 && let Some(on) = on.iter().flatten().find(is_rejected)
             {
-                children.insert(
-                    position,
-                    ChildResult::rejected(batch::rejected_dependency_error(*on), context.state.rules()),
-                );
+                children.insert(position, rejected_child(batch::rejected_dependency_error(*on), context.state.rules()));
                 newly_rejected += 1;
             }
         }

@@ -2,11 +2,23 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_types::limits;
+use raftq_types::{command::BatchItem, limits};
 
-use crate::{rows::LimitGroup, state::State};
+use crate::{context::ApplyContext, rows::LimitGroup, state::State};
 
 pub const SHAPES_MAX: usize = 10_000;
+
+/// Makes room for the limit groups of these jobs, and charges the search to the entry.
+pub fn evict_for_jobs(context: &mut ApplyContext, jobs: &[BatchItem]) {
+    let limit_groups = context.state.limits.all().len();
+    let may_fill = limit_groups + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX;
+    if context.can_search_groups() && may_fill {
+        let needed_groups = jobs.iter().flatten().flat_map(|spec| &spec.limits).map(|(name, _)| name);
+        if evict_limit_groups(context.state, &needed_groups.collect::<BTreeSet<_>>()) {
+            context.count_group_search(limit_groups);
+        }
+    }
+}
 
 /// Evicts all implicit limit groups without live jobs if the new groups in `named` do not fit. Returns whether a search
 /// was performed.

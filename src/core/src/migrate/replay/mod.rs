@@ -11,6 +11,7 @@ mod outcomes;
 pub mod pause_role;
 pub mod placement;
 mod reader_scans;
+pub mod rejections;
 pub mod reservation;
 pub mod retention;
 pub mod settle;

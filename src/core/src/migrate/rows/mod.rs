@@ -3,5 +3,6 @@
 
 mod batches;
 pub mod group_members;
+mod progress;
 pub mod search_backfill;
 pub mod signal_queues;

@@ -232,7 +232,7 @@ impl RequestBuilder {
                 let spec = Ok(changes.as_ref().and_then(|seed| self.edited(state, id, seed)));
                 let read_at = is_current.map(|is_current| version(state, id, is_current));
                 let edit = Box::new(JobEdit { spec, read_at });
-                if state.rules().explicit_needs_edits && changes.as_ref().is_some_and(|seed| seed.has_text) {
+                if state.level().0 >= 10 && changes.as_ref().is_some_and(|seed| seed.has_text) {
                     Command::EditNeeds { id, edit }
                 } else {
                     Command::Edit { id, edit }
