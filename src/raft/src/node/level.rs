@@ -25,16 +25,6 @@ impl Node {
         self.core.wait_until_serving(deadline).await
     }
 
-    /// Whether this node has a leader, but no served level yet.
-    pub fn is_choosing_initial_level(&self) -> bool {
-        !self.is_serving() && self.core.leader().is_some()
-    }
-
-    /// Like [`Self::wait_until_serving`], for a caller whose next step fails if the level is still too old.
-    pub async fn wait_for_initial_level(&self, deadline: Instant) {
-        _ = self.wait_until_serving(deadline).await;
-    }
-
     /// Names the pin, if any, in a rejection that a check of the feature level has returned.
     pub fn explain_level_refusal(&self, refusal: Refusal) -> Refusal {
         self.core.explain_level_refusal(refusal)
