@@ -188,8 +188,6 @@ rules! {
         proportional_time_steps,
         /// A submission specifies what happens if its unique key is taken ([`crate::spec::OnConflict`]).
         conflict_policies,
-        /// A worker registers typed capabilities, and can be paused or evicted.
-        worker_controls,
         /// Limit groups can have a rate and can be delayed ([`crate::rate`]).
         rate_limits,
         /// Jobs have a tenant, and tenants take turns in fair queues.
@@ -231,8 +229,6 @@ rules! {
         batches,
         /// A grant names its GPUs, a retry avoids the GPUs that just failed, and a single GPU can be paused.
         devices,
-        /// A job stores its index and its parameters.
-        sweeps,
         /// An edit can change a job's start time.
         start_time_edits,
         /// A job is not run again once a `replace` submission has taken its key.
