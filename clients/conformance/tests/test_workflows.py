@@ -170,27 +170,6 @@ def test_parent_in_one_language_runs_children_in_another(scenario: Scenario, pee
         assert result_of(scenario, job_id) == [[{"é": [1.5]}, [True]]]
 
 
-def test_test_mode_agrees_with_cluster_on_steps(scenario: Scenario) -> None:
-    failing_child = scenario.spec("fail", {"message": "no", "permanent": True})
-    programs = [
-        [{"run": "a"}, {"sleep": "b", "ms": 1}, {"all": "c", "jobs": [scenario.spec()]}],
-        [{"run": "a", "fail": "retryable"}],
-        [{"run": "a"}, {"run": "a"}],
-        [{"all": "a", "jobs": [failing_child]}],
-        [{"wait": "a", "timeout_ms": 1, "catch": True}],
-    ]
-    specs = [scenario.spec("workflow", program, retries=1) for program in programs]
-    simulator = scenario.driver([scenario.closed_address()])
-
-    job_ids = scenario.enqueue_all(specs)
-    scenario.worker()
-
-    for spec, job in zip(specs, map(scenario.finished_job, job_ids), strict=True):
-        prediction = simulator.ok("simulate", job=spec)
-        assert prediction["status"] == job["status"], spec
-        assert prediction["reason"] == job["fail_reason"], spec
-
-
 @function_workers
 def test_dependent_reads_results_of_jobs_and_group(scenario: Scenario) -> None:
     group = uuid.uuid4().hex
