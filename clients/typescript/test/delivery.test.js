@@ -46,7 +46,7 @@ describe("delivery", { concurrency: 4 }, () => {
   test("misuse_continuation_fails_permanently", async (t) => {
     const misuses = {
       "out of the step": (job) => job.step("a", () => job.continueAs(flow.with(null))),
-      "cannot represent a Map": (job) => job.continueAs(flow.with(new Map())),
+      "cannot represent an instance of Map": (job) => job.continueAs(flow.with(new Map())),
       queue: (job) => job.continueAs(flow.with(null, { queue: "bad queue" })),
     };
     const { raftq, flow } = startWorkflow(t, cluster, (job) => misuses[job.payload](job).catch(() => null));
@@ -129,12 +129,14 @@ describe("delivery", { concurrency: 4 }, () => {
     assert.deepEqual(errors, [declined, declined]);
   });
 
-  test("shut_down_during_the_last_undo_step_still_ends_canceled", async (t) => {
+  test("shut_down_during_the_last_undo_step_repeats_it_and_ends_canceled", async (t) => {
+    let refunds = 0;
     const handler = (job) =>
       job.sleep("period", DAY_MS).catch(async (error) => {
         const refund = () => {
-          void worker.stop();
-          return aborted(job.signal).then(() => "refunded");
+          if (++refunds > 1) return "refunded";
+          void worker.stop().then(() => worker.run());
+          return aborted(job.signal).then(() => "interrupted");
         };
         await job.step("refund", refund, { compensation: true });
         throw error;
@@ -146,6 +148,7 @@ describe("delivery", { concurrency: 4 }, () => {
 
     await job.cancel();
     await assert.rejects(job.result(), { status: "canceled" });
+    assert.equal(refunds, 2);
   });
 
   test("time_out_and_cancel_throw_subclasses_of_the_step_error", async (t) => {

@@ -91,7 +91,7 @@ test("run_quick_start_prints_the_result_and_exits", async () => {
 test("run_testing_example_passes", async () => {
   writeFileSync(
     join(project, "example.mts"),
-    `${codeBlock("TypeScript fake", "ts", TESTING_PAGE)}console.log("done");`,
+    `${codeBlock("TypeScript inline", "ts", TESTING_PAGE)}console.log("done");`,
   );
   assert.equal(await run("tsx example.mts"), "done\n");
 });
@@ -109,12 +109,6 @@ test("compile_with_the_old_module_resolution_finds_every_entry_point", async () 
 test("run_real_node_example_passes", async () => {
   writeFileSync(join(project, "real-node.mts"), `${codeBlock("TypeScript", "ts", TESTING_PAGE)}console.log("done");`);
   assert.match(await run("tsx real-node.mts"), /done\n$/);
-});
-
-test("run_inline_example_passes", async () => {
-  const example = codeBlock("TypeScript inline", "ts", TESTING_PAGE);
-  writeFileSync(join(project, "inline.mts"), `${example}console.log("done");`);
-  assert.match(await run("tsx inline.mts"), /done\n$/);
 });
 
 test("require_without_es_module_support_runs_jobs", async () => {
