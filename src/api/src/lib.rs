@@ -22,7 +22,6 @@
 //! - `filter` parses and evaluates the expressions that select jobs.
 //! - `json` decodes and validates JSON.
 //! - `openapi`, which only tests compile, generates `openapi.json` from the table and the doc comments.
-//! - `releases` names the release that added a feature.
 //! - `long_commands` has a warning that both the node and the CLI give.
 //! - `inferred_facts` interprets the reports of older workers.
 
@@ -38,7 +37,6 @@ mod messages;
 #[cfg(test)]
 mod openapi;
 mod plain_text;
-mod releases;
 pub mod spec;
 #[cfg(test)]
 mod tests;
@@ -173,8 +171,6 @@ pub use raftq_types::{
     schedule::{Missed, Overlap},
     totals::Ends as QueueTotals,
 };
-#[doc(hidden)]
-pub use releases::{ApiFeature, Release};
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
 #[doc(hidden)]
 pub use spec::command_key::{command_directory, revision_digest, text_digest};

@@ -67,7 +67,7 @@ schema::same_as!(FullPolicy<crate::PolicyView>, crate::PolicyView);
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "PauseWorker"))]
 pub struct WorkerPauseRequest {
-    /// Applies only to the GPUs with these IDs. Older nodes reject this field.
+    /// Applies only to the GPUs with these IDs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub gpus: Option<Vec<Arc<str>>>,
 }

@@ -299,7 +299,7 @@ pub struct DemandQuery {
     pub kinds: Option<String>,
     /// A prefix of worker names. `busy_workers` lists the matching workers that hold jobs.
     pub workers: Option<String>,
-    /// Groups the jobs by their exact `needs`, instead of rounding those up. Older nodes reject this parameter.
+    /// Groups the jobs by their exact `needs`, instead of rounding those up.
     #[serde(skip_serializing_if = "is_default")]
     pub exact: bool,
     /// How long to wait for a runnable job.

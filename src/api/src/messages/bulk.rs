@@ -208,7 +208,7 @@ pub struct BulkAnswer {
     /// For `retry`: the number of selected jobs that were skipped because they are on hold.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_on_hold: Option<u64>,
-    /// For a dry run: the number of selected jobs that the action would change. Older nodes omit this field.
+    /// For a dry run: the number of selected jobs that the action would change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub would_change: Option<u64>,
     /// For a cancel: the other jobs that end too, because they depend on a canceled job. Omitted if empty.

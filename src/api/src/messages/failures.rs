@@ -37,7 +37,7 @@ pub struct FailureGroupView {
     /// The number of jobs that wait for these jobs, directly or indirectly.
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub blocks: u64,
-    /// `failed` or `retrying`. Older nodes omit this field.
+    /// `failed` or `retrying`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<MaybeKnown<JobState>>,
     #[cfg_attr(test, schemars(extend("enum" = FAILURE_STATUSES.map(Status::name))))]
@@ -84,7 +84,7 @@ pub struct FailureVariant {
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
 pub struct FailureSelector {
-    /// Older nodes omit this field.
+    /// The state of the jobs.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub state: Option<String>,
     pub status: String,

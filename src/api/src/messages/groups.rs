@@ -81,7 +81,7 @@ pub struct GroupView {
     pub name: String,
     pub total: u64,
     pub counts: GroupCountsView,
-    /// The members by state. Older nodes omit this field.
+    /// The members by state.
     #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
     pub states: BTreeMap<String, u64>,
     /// From 0 to 1.

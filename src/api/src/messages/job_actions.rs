@@ -512,7 +512,7 @@ pub struct QueueView {
     /// Live jobs by status.
     #[cfg_attr(test, schemars(with = "schema::Counts"))]
     pub counts: BTreeMap<Box<str>, u64>,
-    /// Jobs that are not archived, by state. Older nodes omit this field.
+    /// Jobs that are not archived, by state.
     #[serde(default)]
     #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
     pub states: BTreeMap<String, u64>,

@@ -78,11 +78,6 @@ impl LeaseItem {
         Ok(command::LeaseItem { job: self.job, lease: self.lease, action })
     }
 
-    /// Removes the facts of a finish, which nodes of older releases reject as unknown fields.
-    pub fn without_facts(self) -> Self {
-        Self { signal: None, process_started: None, disk_full: false, worker_expired: false, ..self }
-    }
-
     /// Fits the texts that are meant for people into the core's limits, because a rejected report would be lost.
     fn truncate_texts(&mut self) {
         if let Some(reason) = self.fail_reason.as_mut().filter(|reason| reason.contains(char::is_control)) {

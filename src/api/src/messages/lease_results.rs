@@ -37,7 +37,7 @@ pub struct LeaseResult {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("enum" = ["none", "term", "kill"])))]
     pub cancel: Option<Box<str>>,
-    /// Why the job must stop: `canceled` or `timeout`, or after a record, `recall`. Older nodes send only `cancel`.
+    /// Why the job must stop: `canceled` or `timeout`, or after a record, `recall`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<String>"))]
     pub stop: Option<StopCause>,

@@ -155,15 +155,13 @@ pub struct WorkerRequest {
     pub ttl_ms: Option<u64>,
     /// A random value per process, so that a restart lifts the worker's exclusions. By default, `host` and `pid`
     /// identify the process.
-    ///
-    /// Older nodes reject this field and `named_resources`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "string_or_number")]
     #[cfg_attr(test, schemars(with = "Option<untyped::TextOrInteger>"))]
     pub instance: Option<String>,
     /// The worker's entire capacity, including the part that is in use.
     #[serde(skip_serializing_if = "NamedResources::is_empty")]
     pub named_resources: NamedResources,
-    /// One stable ID for each GPU in `named_resources`, in the same order. Older nodes reject this field.
+    /// One stable ID for each GPU in `named_resources`, in the same order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<Arc<str>>,
     /// The `queues` of the worker's claims. Requires the capability `declarations`, as does `kinds`.

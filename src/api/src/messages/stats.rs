@@ -28,7 +28,7 @@ pub struct StatsResponse {
     pub pool_running: u64,
     /// For the last minute, as observed by the responding node.
     pub rates: RatesView,
-    /// Jobs that are not archived, by state. Older nodes omit this field.
+    /// Jobs that are not archived, by state.
     #[cfg_attr(test, schemars(with = "schema::Counts", transform = schema::optional))]
     pub states: BTreeMap<String, u64>,
     /// Since the cluster was initialized.

@@ -42,8 +42,6 @@ pub struct WorkerView {
     /// The number of jobs that the worker holds.
     pub held: u64,
     /// Whether the worker is a node's pool.
-    ///
-    /// Older nodes omit this field and the following fields.
     #[serde(rename = "type")]
     #[cfg_attr(test, schemars(with = "WorkerType", transform = schema::optional))]
     pub worker_type: Option<WorkerType>,

@@ -139,7 +139,7 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Object>"))]
     pub meta: Option<Box<RawValue>>,
-    /// The job's position in an array or a table. Older nodes reject this field and `params`.
+    /// The job's position in an array or a table.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index: Option<i64>,
     /// The job's row of a table: a JSON object of at most 16 KiB. It describes the job, and is not passed to it.

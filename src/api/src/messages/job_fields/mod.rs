@@ -40,7 +40,6 @@ macro_rules! fields {
         $(#[doc = $doc:literal])+
         $(#[schemars $schema:tt])?
         $name:ident: $type:ty $(as $filter_type:ty)? = $variant:ident,
-        since $since:literal $(else [$($substitute:ident),*])?,
         $(display [$($display:ident),+],)?
         from $source:ident => $getter:expr;
     )*}) => {
@@ -83,18 +82,6 @@ macro_rules! fields {
                 match self { $(Field::$variant => Source::$source,)* }
             }
 
-            /// Returns the first release that has the field.
-            #[doc(hidden)]
-            pub fn since(self) -> Release {
-                match self { $(Field::$variant => Release($since),)* }
-            }
-
-            /// Returns the fields to request from a node that lacks this field, or `None` if there is no fallback.
-            #[doc(hidden)]
-            pub fn substitutes(self) -> Option<&'static [Field]> {
-                match self { $(Field::$variant => fields!(@substitutes $([$($substitute),*])?),)* }
-            }
-
             #[doc(hidden)]
             pub fn display(self) -> &'static [FieldDisplay] {
                 match self { $(Field::$variant => &[$($(FieldDisplay::$display),+)?],)* }
@@ -111,7 +98,6 @@ macro_rules! fields {
                     let known: Vec<_> = Field::ALL.iter().map(|field| field.name()).collect();
                     let suggestion =
                         near(name, &known).map(|suggestion| format!("did you mean {suggestion}? ")).unwrap_or_default();
-                    // Released clients match this wording.
                     format!("`{name}` is no field of a job; {suggestion}there are {}", known.join(", "))
                 })
             }
@@ -139,8 +125,6 @@ macro_rules! fields {
             }
         }
     };
-    (@substitutes [$($substitute:ident),*]) => { Some(&[$(Field::$substitute),*]) };
-    (@substitutes) => { None };
 }
 
 // The macros are visible only to the modules that follow them.

@@ -22,7 +22,6 @@ pub type ResultSerializer = fn(&OpResult) -> Option<Box<RawValue>>;
 /// Takes the holder's next request as log items. A success report requests that the queue retain the command's child
 /// jobs while submissions are being rejected.
 pub fn take_lease_items(holder: &mut LeaseHolder, read_spec: SpecParser) -> Vec<LeaseItem> {
-    holder.set_release_causes(true);
     holder.take_request().into_iter().map(|call| to_lease_item(call, read_spec)).collect()
 }
 
