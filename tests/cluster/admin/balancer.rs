@@ -37,8 +37,8 @@ fn client_commands_through_follower_succeed() {
     run(&["submit", "--wait", "--", "true"]);
     let later = run(&["submit", "--delay", "1h", "--", "false"]);
     run(&["edit", &later, "--set", r#"argv=["true"]"#]);
-    run(&["priority", &later, "--to", "high"]);
-    run(&["kick", &later]);
+    run(&["edit", &later, "--priority", "high"]);
+    run(&["retry", &later]);
     run(&["wait", &later]);
     run(&["cancel", &run(&["submit", "--delay", "1h", "--", "true"])]);
 

@@ -14,7 +14,7 @@ fn failure_hook_receives_job_and_cause() {
     let report = cluster.directory().canonicalize().expect("the directory exists").join("report");
     let command = format!("cat > {0}.new; mv {0}.new {0}", report.display());
     eventually("the cluster supports failure hooks", SOON, || {
-        (Process::output(&cluster, &["policy", "--on-failure", &command]).0 == Some(0)).then_some(())
+        (Process::output(&cluster, &["policy", "--on-failure-run", &command]).0 == Some(0)).then_some(())
     });
 
     let line = "echo the disk is full '$(reboot)' \"$HOME\" >&2; exit 3";
@@ -50,7 +50,7 @@ fn failure_hook_runs_once_per_failure_across_failovers() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "hooks");
     eventually("the cluster supports failure hooks", SOON, || {
-        (Process::output(&cluster, &["policy", "--on-failure", "true"]).0 == Some(0)).then_some(())
+        (Process::output(&cluster, &["policy", "--on-failure-run", "true"]).0 == Some(0)).then_some(())
     });
     let ids: Vec<u64> = (0..30).map(|_| session.submit(&json!({"queue": "hooks", "sleep": 0}))).collect();
 

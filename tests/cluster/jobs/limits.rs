@@ -63,7 +63,7 @@ fn finish_in_resource_group_updates_learned_requests() {
         assert_eq!(learned(&first_group)["time_s"], 1, "{stats}");
         assert!(learned(&ten).is_null(), "one group reads another: {stats}");
 
-        assert_eq!(Process::output(session.cluster, &["stats", "--forget", &first_group]).0, Some(0));
+        assert_eq!(Process::output(session.cluster, &["stats", "--reset", &first_group]).0, Some(0));
         let stats = session.get("/v1/stats").ok();
         assert!(stats["learned"][&first_group].is_null(), "it was to forget: {stats}");
     });

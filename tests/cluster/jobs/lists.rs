@@ -21,7 +21,7 @@ fn resubmit_list_runs_only_unsuccessful_jobs() {
     assert_eq!(submit(), Some(0));
     assert_eq!(ran(), "one\ntwo\n");
 
-    assert_eq!(Process::output(&cluster, &["archive", "--status", "success"]).0, Some(0));
+    assert_eq!(Process::output(&cluster, &["archive", "--state", "succeeded"]).0, Some(0));
     assert_eq!(submit(), Some(0));
     assert_eq!(ran(), "one\ntwo\n", "nothing ran again");
 

@@ -24,7 +24,7 @@ fn forget_worker_removes_it_from_registry() {
         session.put(&format!("/v1/workers/{id}"), &entry).ok();
     }
 
-    let forget = || Process::output(&cluster, &["workers", "--forget", "gone", "--json"]);
+    let forget = || Process::output(&cluster, &["worker", "evict", "gone", "--json"]);
     let (code, printed) = forget();
     let printed: Value = serde_json::from_str(&printed).unwrap();
     assert_eq!(code, Some(0));
@@ -53,7 +53,7 @@ fn forget_queue_preserves_overall_totals() {
     let session = Session::new(&cluster, "q");
     let id = session.submit(&json!({"queue": "old", "kind": "task"}));
     session.verb(id, "cancel", json!({}));
-    let forget = || Process::output(&cluster, &["queues", "--forget", "old", "--json"]).0;
+    let forget = || Process::output(&cluster, &["queue", "reset", "old", "--json"]).0;
 
     assert_eq!(forget(), Some(0));
     assert_eq!(forget(), Some(1));

@@ -59,16 +59,18 @@ fn promise_13_steps_and_waits_survive_a_leader_kill() {
     scenario(|session| {
         let parent = session.submit(&session.task(1));
         let grant = claim_with_outcomes(session);
-        session.lease_ok(grant.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
+        let recorded =
+            session.lease_ok(grant.item("record", json!({"steps": [{"name": "pay", "type": "run", "result": 1}]})));
 
         let waits = json!([
             {"name": "pay", "type": "run", "result": 2},
             {"name": "ship", "type": "children", "jobs": [session.task(1)]},
             {"name": "approval", "type": "signal"},
         ]);
-        suspend_workflow(session, &grant, &waits);
+        let suspend = grant.item("suspend", json!({"since": recorded["steps"]["version"], "steps": waits}));
+        session.lease_ok(suspend.clone());
         // The leader is killed about here.
-        suspend_workflow(session, &grant, &waits);
+        session.lease_ok(suspend);
         assert_eq!(session.status(parent), "blocked");
 
         session.succeed(&session.take(), json!("shipped"));
@@ -190,8 +192,8 @@ fn read_by_lease_requires_own_lease_and_shows_only_jobs_of_submitter() {
     }
 
     // A command can use the token of its submitter or of its worker.
-    for (token, arguments) in [("worker", ""), ("ann", ""), ("ann", "-g shared")] {
-        let line = format!("RAFTQ_JOB_ID={id} RAFTQ_LEASE={lease} raftq --token-file {token} results {arguments}");
+    for (token, command) in [("worker", "inputs"), ("ann", "inputs"), ("ann", "results -g shared")] {
+        let line = format!("RAFTQ_JOB_ID={id} RAFTQ_LEASE={lease} raftq --token-file {token} {command}");
         let output = bash(&cluster, &line);
         let result: Value =
             serde_json::from_str(&output.stdout).unwrap_or_else(|_| panic!("{line}: {}", output.stdout));

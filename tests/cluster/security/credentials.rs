@@ -61,10 +61,7 @@ fn stored_tokens_go_only_to_their_own_clusters() {
     let rejected = laptop(&cluster, &format!("raftq {flags} list")).run();
     assert!(rejected.stderr.contains("this cluster requires a token"), "{rejected:?}");
 
-    // This is the file that `raftq login` wrote up to 0.13.0.
-    let token = fs::read_to_string(&token_file).unwrap();
-    let legacy = format!("\"{}\" = \"{}\"\n", other.node(1).api, token.trim());
-    fs::write(cluster.path("laptop/raftq/credentials.toml"), legacy).unwrap();
+    laptop(&cluster, &format!("raftq {flags} login < {}", token_file.display())).run_ok();
     assert_eq!(user_with(&cluster, &flags), "ops");
 
     laptop(&cluster, &format!("raftq {flags} token create bob --role read | raftq {flags} login")).run_ok();

@@ -311,9 +311,9 @@ async fn visible_job_reveals_nothing_about_hidden_jobs() {
         let redacted = cluster.get_as(&reader, &path).await.ok().to_string();
         let full = cluster.get_as(&cluster.admin, &path).await.ok().to_string();
 
-        assert_contains(&redacted, "out of this token's reach");
+        assert_contains(&redacted, "a job that this token cannot access");
         assert_contains(&redacted, r#""blocked_by":[]"#);
-        assert_contains(&full, &format!("waits for job {hidden}"));
+        assert_contains(&full, &format!("waiting for job {hidden}"));
     }
 
     // The submitter supplied this ID, which reveals nothing about the other job.
