@@ -216,7 +216,7 @@ fn load_bad_shell_and_log_are_rejected() {
     for bad in ["very,much=so", "loud", "info,chatty"] {
         assert!(matches!(level(bad), Err(ConfigError::BadLogLevel { .. })), "{bad}");
     }
-    for good in ["debug", "off", "WARN", "info,raftq::raft=debug"] {
+    for good in ["debug", "off", "WARN", "info,raftq_raft=debug"] {
         assert!(level(good).is_ok(), "{good}");
     }
 

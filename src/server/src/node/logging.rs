@@ -11,27 +11,6 @@ use tracing_subscriber::{
 
 use crate::config::{Config, LogConfig, LogFormat};
 
-/// The modules that the log filters of releases could name, and their current targets.
-const RELEASED_TARGETS: &[(&str, &str)] = &[
-    ("raftq::answers", "raftq_server::views"),
-    ("raftq::beanstalkd", "raftq_beanstalkd"),
-    ("raftq::cli", "raftq_cli"),
-    ("raftq::client", "raftq_client"),
-    ("raftq::connect", "raftq_common::net"),
-    ("raftq::http", "raftq_server::http"),
-    ("raftq::leader", "raftq_server::leader"),
-    ("raftq::output", "raftq_output"),
-    ("raftq::queue", "raftq_core"),
-    ("raftq::raft", "raftq_raft"),
-    ("raftq::runners", "raftq_worker::autoscaler"),
-    ("raftq::server", "raftq_server::node"),
-    ("raftq::storage", "raftq_raft::storage"),
-    ("raftq::tls", "raftq_common::tls"),
-    ("raftq::waiters", "raftq_server::waiters"),
-    ("raftq::worker", "raftq_worker"),
-    ("raftq_common::output_store", "raftq_output"),
-];
-
 /// Starts logging. If this process (a test) logs already, nothing changes.
 pub fn start(log: &LogConfig) {
     let filter = EnvFilter::new(with_quiet_raft(&log.level));
@@ -80,22 +59,9 @@ impl Write for LogLine {
 /// debug, and warns about each heartbeat that a dead member misses. The audit log is enabled at every level, unless the
 /// filter mentions it.
 fn with_quiet_raft(level: &str) -> String {
-    let level = &with_current_targets(level);
     let others =
         [(RAFT_LOG_TARGET, "error"), ("audit", "info")].into_iter().filter(|(target, _)| !level.contains(target));
     others.map(|(target, own)| format!("{target}={own},")).collect::<String>() + level
-}
-
-/// Translates the targets of releases, such as `raftq::raft`, to the crates that contain those modules now.
-fn with_current_targets(filter: &str) -> String {
-    let translate = |directive: &str| {
-        let moved = |(old, new): &(&str, &str)| {
-            let rest = directive.trim().strip_prefix(old)?;
-            (rest.is_empty() || rest.starts_with([':', '=', '['])).then(|| format!("{new}{rest}"))
-        };
-        RELEASED_TARGETS.iter().find_map(moved).unwrap_or_else(|| directive.to_owned())
-    };
-    filter.split(',').map(translate).collect::<Vec<_>>().join(",")
 }
 
 /// Suppresses the Raft library's messages during its shutdown, when it logs an error for each request that it no longer
@@ -116,17 +82,6 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
-
-    #[test]
-    fn filter_with_released_targets_is_translated() {
-        for (filter, translated) in [
-            ("info,raftq::raft=debug", "info,raftq_raft=debug"),
-            ("raftq::leader::pool=trace,raftq::client", "raftq_server::leader::pool=trace,raftq_client"),
-            ("warn,raftq=debug,raftq_raft=off", "warn,raftq=debug,raftq_raft=off"),
-        ] {
-            assert_eq!(with_current_targets(filter), translated);
-        }
-    }
 
     #[derive(Clone, Default)]
     struct CapturedLines(Arc<Mutex<Vec<u8>>>);
