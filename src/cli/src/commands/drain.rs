@@ -127,7 +127,9 @@ mod tests {
     fn remaining_jobs_are_reported_with_an_estimate() {
         let live = [("buried", 2), ("queued", 40), ("reserved", 0), ("running", 3)];
         let live: BTreeMap<String, u64> = live.map(|(status, count)| (status.to_owned(), count)).into();
-        let stats = StatsResponse { live, etc_ms: Some(250_000), ..Default::default() };
+        let states =
+            [("failed", 2), ("waiting", 40), ("running", 3)].map(|(state, count)| (state.to_owned(), count)).into();
+        let stats = StatsResponse { live, states, etc_ms: Some(250_000), ..Default::default() };
         assert_eq!(count_remaining(&stats), 43);
         assert_eq!(describe_remaining(&stats), "40 waiting, 3 running, 2 failed; about 4m10s at this rate");
     }

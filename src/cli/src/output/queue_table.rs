@@ -100,9 +100,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn render_queues_of_older_node_derives_the_states() {
-        let counts = json!({ "queued": 2, "delayed": 3, "blocked": 1, "reserved": 1, "running": 1, "buried": 5 });
-        let queue = json!({ "name": "etl", "paused": true, "until": 300_000, "fair": true, "counts": counts, "aside": 2,
+    fn render_paused_queue_shows_its_states_and_settings() {
+        let states = json!({ "waiting": 6, "running": 2, "failed": 3, "on_hold": 2, "succeeded": 70 });
+        let queue = json!({ "name": "etl", "paused": true, "until": 300_000, "fair": true, "counts": {}, "states": states,
                             "totals": { "success": 70, "error": 1, "canceled": 0 } });
         let list = serde_json::from_value(json!({ "paused": false, "queues": [queue] })).expect("a valid list");
         assert_eq!(

@@ -129,7 +129,9 @@ mod tests {
     use crate::requests::decoded::sample;
 
     fn job(status: &str, attempts: Value) -> JobJson {
-        sample(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
+        let suspended = (status == "buried").then_some("failed");
+        let ops = json!([{ "kind": "exec", "history": attempts }]);
+        sample(json!({ "id": 17, "status": status, "suspended": suspended, "ops": ops }))
     }
 
     #[test]

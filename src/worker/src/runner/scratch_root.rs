@@ -245,26 +245,6 @@ mod tests {
     }
 
     #[test]
-    fn files_of_older_version_are_removed_after_it_exits() {
-        let all = tempfile::tempdir().unwrap();
-        let slot = all.path().join("slot-0");
-        let other = all.path().join("other");
-        fs::create_dir_all(&slot).unwrap();
-        fs::write(&other, "").unwrap();
-
-        let running = File::open(all.path()).expect("the directory exists");
-        running.lock_shared().unwrap();
-
-        ScratchRoot::create_in(all.path()).expect("a directory can be created");
-        assert!(slot.exists());
-
-        drop(running);
-        ScratchRoot::create_in(all.path()).expect("makes another");
-        assert!(!slot.exists());
-        assert!(other.exists());
-    }
-
-    #[test]
     fn directory_is_locked_while_in_use() {
         let all = tempfile::tempdir().unwrap();
         let own = ScratchRoot::create_in(all.path()).expect("a directory can be created");

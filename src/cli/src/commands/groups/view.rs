@@ -103,7 +103,9 @@ mod tests {
         let counts = GroupCountsView { waiting: 4, succeeded: 5, failed: 1, ..GroupCountsView::default() };
         let name = "render".to_owned();
         let eta_ms = Some(64_200);
-        let group = GroupView { name, total: 10, counts, progress: 0.6, eta_ms, ..GroupView::default() };
+        let states =
+            [("waiting", 4), ("succeeded", 5), ("failed", 1)].map(|(state, count)| (state.to_owned(), count)).into();
+        let group = GroupView { name, states, total: 10, counts, progress: 0.6, eta_ms, ..GroupView::default() };
         assert_eq!(
             render_list(&[group], RenderContext { width: 80, color: false, now: 0 }),
             "GROUP   PROGRESS         TIME LEFT  TOTAL  JOBS\n\

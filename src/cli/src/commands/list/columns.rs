@@ -35,7 +35,6 @@ pub fn value(column: &str, job: &JobJson) -> Value {
     match split_key(column) {
         (COMMAND, None) => job_text::command(&job.ops).into(),
         (ERROR, None) => job.last_attempt().and_then(|attempt| attempt.error.clone()).into(),
-        ("state", None) if job.raw["state"].is_null() => job.state().map(raftq_api::JobState::name).into(),
         ("title", None) => job_text::title(job).into(),
         (PARAMS, key) => member(&job.raw[PARAMS], key),
         (RESULT, key) => {

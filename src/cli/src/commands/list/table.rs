@@ -293,20 +293,20 @@ mod tests {
 
     fn jobs() -> Vec<JobJson> {
         let jobs = [
-            json!({ "id": 998, "status": "success", "queue": "default", "name": "nightly", "ended_at": NOW - 7_200_000,
+            json!({ "id": 998, "status": "success", "state": "succeeded", "queue": "default", "name": "nightly", "ended_at": NOW - 7_200_000,
                     "title": "./extract --day 2026-11-20 --into /srv/warehouse/incoming/2026-11-20",
                     "timeout_s": 7200, "max_ram_mb": 2048, "run_ms": 65_000, "peak_ram_mb": 1_340 }),
-            json!({ "id": 999, "status": "buried", "queue": "a-queue-with-a-long-name", "changed_at": NOW - 190_000,
+            json!({ "id": 999, "status": "buried", "state": "failed", "queue": "a-queue-with-a-long-name", "changed_at": NOW - 190_000,
                     "title": "sort a |\n\tuniq > b", "fail_reason": "exit_nonzero", "exit_code": 2,
                     "error_line": "no a" }),
-            json!({ "id": 1000, "status": "running", "queue": "default", "started_at": NOW - 12_000,
+            json!({ "id": 1000, "status": "running", "state": "running", "queue": "default", "started_at": NOW - 12_000,
                     "title": "make (+1)" }),
             json!({ "id": 1001, "status": "delayed", "state": "scheduled", "queue": "mail",
                     "name": "\u{1b}[2J\u{1b}[31mred",
                     "ready_at": NOW + 300_000, "ops": [{ "kind": "body", "body": "hello \u{7}\u{202e}you" }] }),
-            json!({ "id": 1002, "status": "queued", "queue": "mail", "received_at": NOW, "wait_reasons": [{ "code": "queue_paused", "message": "paused" }],
+            json!({ "id": 1002, "status": "queued", "state": "waiting", "queue": "mail", "received_at": NOW, "wait_reasons": [{ "code": "queue_paused", "message": "paused" }],
                     "ops": [{ "kind": "resize", "args": { "width": 80 } }] }),
-            json!({ "id": 1003, "status": "blocked", "queue": "mail", "received_at": NOW - 86_400_000, "wait_reasons": [{ "code": "dependency", "job": 999, "message": "waiting for job 999" }],
+            json!({ "id": 1003, "status": "blocked", "state": "waiting", "queue": "mail", "received_at": NOW - 86_400_000, "wait_reasons": [{ "code": "dependency", "job": 999, "message": "waiting for job 999" }],
                     "ops": [{ "kind": "sleep", "args": { "seconds": 600 } }] }),
         ];
         jobs.into_iter().map(sample).collect()
@@ -327,7 +327,7 @@ mod tests {
 
     #[test]
     fn render_requested_fields_adds_or_replaces_columns() {
-        let job = json!({ "id": 7, "status": "buried", "suspended": "on_hold", "queue": "q", "run_ms": 2000 });
+        let job = json!({ "id": 7, "status": "buried", "state": "on_hold", "suspended": "on_hold", "queue": "q", "run_ms": 2000 });
         let render_context = RenderContext { width: 80, color: false, now: NOW };
         let render = |typed| render_table(&[sample(job.clone())], &Layout::new(Some(typed)), render_context);
         assert_eq!(

@@ -254,7 +254,7 @@ mod tests {
                               "worker": "w1", "gpus": ["2", "3"], "peak_ram_mb": 20,
                               "stdout": "::raftq progress 0.5\n1%\r\u{1b}[1m50%\u{7}\n" });
         let job = json!({
-            "id": 17, "status": "buried", "suspended": "failed", "queue": "etl", "priority": 0, "run_ms": 2048,
+            "id": 17, "status": "buried", "state": "failed", "suspended": "failed", "queue": "etl", "priority": 0, "run_ms": 2048,
             "peak_ram_mb": 20, "buries": 1, "tenant": "acme", "resources": { "gpu": 0.5 },
             "ops": [{ "kind": "exec", "args": { "shell": "make" }, "status": "queued", "history": [attempt] }]
         });
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn describe_job_on_hold_shows_note_and_unhold_command() {
-        let job = json!({ "id": 17, "status": "buried", "suspended": "on_hold",
+        let job = json!({ "id": 17, "status": "buried", "state": "on_hold", "suspended": "on_hold",
                           "wait_reasons": [{ "code": "on_hold", "message": "on hold" }],
                           "reasons": [{ "source": "ops", "text": "not before Monday" }] });
         assert_eq!(

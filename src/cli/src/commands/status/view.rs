@@ -131,7 +131,7 @@ mod tests {
             drain: sample(json!({ "drained": false })),
             pool: sample(json!({ "active": true, "timeout_ms": 0, "size": 8, "running": 0, "queues": ["default"] })),
             stats: sample(json!({ "live": {}, "rates": { "ended_per_s": 0.0 }, "etc_ms": null })),
-            workers: sample(json!({ "workers": [{ "kind": "pool" }] })),
+            workers: sample(json!({ "workers": [{ "kind": "pool", "type": "pool" }] })),
             queues: sample(
                 json!({ "paused": false, "queues": [{ "name": "default", "paused": false, "counts": {} }] }),
             ),
@@ -149,9 +149,13 @@ mod tests {
     fn troubled() -> StatusSnapshot {
         let baseline = quiet();
         let op = |line: &str| json!([{ "kind": "exec", "args": { "shell": line } }]);
-        let queue = |name: &str, paused: bool, queued: u64, running: u64, buried: u64| json!({ "name": name, "paused": paused, "counts": { "queued": queued, "running": running, "buried": buried } });
+        let queue = |name: &str, paused: bool, queued: u64, running: u64, buried: u64| {
+            json!({ "name": name, "paused": paused, "counts": { "queued": queued, "running": running, "buried": buried },
+                    "states": { "waiting": queued, "running": running } })
+        };
         let mut default = queue("default", false, 230, 8, 6);
-        default["aside"] = 1.into();
+        default["states"]["failed"] = 5.into();
+        default["states"]["on_hold"] = 1.into();
 
         let mut cluster = baseline.cluster.clone();
         cluster.typed.members[2].reachable = Some(false);
@@ -179,9 +183,9 @@ mod tests {
             pool: sample(
                 json!({ "active": true, "timeout_ms": 0, "size": 8, "running": 8, "queues": ["default", "etl"] }),
             ),
-            stats: sample(
-                json!({ "live": { "queued": 240, "running": 8, "buried": 6 }, "aside": 1, "rates": { "ended_per_s": 1.5 }, "etc_ms": 160_000 }),
-            ),
+            stats: sample(json!({ "live": { "queued": 240, "running": 8, "buried": 6 },
+                        "states": { "waiting": 240, "running": 8, "failed": 5, "on_hold": 1 },
+                        "rates": { "ended_per_s": 1.5 }, "etc_ms": 160_000 })),
             queues: sample(
                 json!({ "paused": false, "queues": [default, queue("etl", true, 7, 0, 0), queue("mail", false, 3, 0, 0)] }),
             ),
@@ -189,7 +193,7 @@ mod tests {
                 (
                     "default".to_owned(),
                     sample(
-                        json!({ "id": 20, "changed_at": NOW - 150_000,  "wait_reasons": reasons("added_later", "all 8 slots are busy") }),
+                        json!({ "id": 20, "changed_at": NOW - 150_000, "wait_reasons": reasons("added_later", "all 8 slots are busy") }),
                     ),
                 ),
                 ("etl".to_owned(), sample(json!({ "id": 30, "changed_at": NOW - 7_500_000 }))),

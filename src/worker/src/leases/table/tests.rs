@@ -138,7 +138,6 @@ fn touch_with_timeout_response_stops_command() {
 #[test]
 fn recall_releases_only_waiting_job_as_unstarted() {
     let mut table = running(&[1, 2]);
-    table.set_release_causes(true);
     table.wait_for_slot(LeaseId(2));
 
     (1..=2).for_each(|lease| table.decline(LeaseId(lease)));
@@ -423,10 +422,8 @@ fn stopped_or_lost_prefetched_job_never_runs() {
 
     table.mark_running(LeaseId(1), 7);
     let calls = table.take_request();
-    let never_ran = |action: &LeaseAction| match action {
-        LeaseAction::Failure { fail_reason, .. } => &**fail_reason == "interrupted",
-        _ => false,
-    };
+    let never_ran =
+        |action: &LeaseAction| matches!(action, LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, .. });
     assert!(calls.iter().all(|call| never_ran(&call.action)), "{calls:?}");
     assert_eq!(leases(&calls), vec![1, 2]);
     assert_eq!(table.waiting().count(), 0);
