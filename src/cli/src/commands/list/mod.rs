@@ -151,8 +151,10 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     let export = args.format.map(|format| ExportTable::new(format, fields.clone()));
     let mut listing = printer::ListPrinter::new(context, fields, layout, export);
     if let Some(key) = &args.sort {
-        let mut jobs = sort::read_sorted(context, &args.select, query, key).await.map_err(with_cli_columns)?;
         let limit = usize::try_from(args.effective_limit(is_terminal)).unwrap_or(usize::MAX);
+        // One more job shows whether the limit omits any.
+        let sorted = sort::read_sorted(context, &args.select, query, key, limit.saturating_add(1));
+        let mut jobs = sorted.await.map_err(with_cli_columns)?;
         if jobs.len() > limit {
             context.output.note(&format!("showing the first {limit} jobs; use --limit N to show more"));
             jobs.truncate(limit);

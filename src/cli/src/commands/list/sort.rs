@@ -1,6 +1,7 @@
-//! `raftq list --sort`. The cluster lists jobs only by ID or priority, so all pages are read first.
+//! `raftq list --sort`. The cluster lists jobs only by ID or priority, so all pages are read first. Only the jobs
+//! that can still be among the first are kept.
 
-use std::{cmp::Ordering, str::FromStr};
+use std::{cmp::Ordering, pin::pin, str::FromStr};
 
 use futures::TryStreamExt;
 use raftq_api::endpoints::JobListQuery;
@@ -27,6 +28,13 @@ enum SortValue {
     Missing,
 }
 
+/// The first jobs among those that were added, and at most as many others.
+struct FirstJobs<'k> {
+    key: &'k SortKey,
+    count: usize,
+    jobs: Vec<(SortValue, JobJson)>,
+}
+
 impl FromStr for SortKey {
     type Err = String;
 
@@ -39,30 +47,50 @@ impl FromStr for SortKey {
     }
 }
 
+/// Returns the first `count` jobs in the order of the key.
 pub async fn read_sorted(
     context: &CliContext,
     selection: &SelectorArgs,
     mut query: JobListQuery,
     key: &SortKey,
+    count: usize,
 ) -> Result<Vec<JobJson>, CliError> {
     let field = columns::api_fields(std::slice::from_ref(&key.column)).join(",");
     if let Some(fields) = query.fields.as_mut().filter(|fields| fields.split(',').all(|name| name != field)) {
         *fields = format!("{fields},{field}");
     }
-    let mut jobs = Vec::new();
+
+    let mut first = FirstJobs { key, count, jobs: Vec::new() };
     for ids in selection.id_chunks(PAGE_MAX) {
-        jobs.extend(context.list_jobs::<JobJson>(JobListQuery { ids, ..query.clone() }).try_concat().await?);
+        let mut pages = pin!(context.list_jobs::<JobJson>(JobListQuery { ids, ..query.clone() }));
+        while let Some(page) = pages.try_next().await? {
+            page.into_iter().for_each(|job| first.add(job));
+        }
     }
-    Ok(key.sort(jobs))
+    Ok(first.finish())
+}
+
+impl FirstJobs<'_> {
+    fn add(&mut self, job: JobJson) {
+        self.jobs.push((self.key.value(&job), job));
+        if self.jobs.len() > self.count.saturating_mul(2) {
+            self.trim();
+        }
+    }
+
+    fn finish(mut self) -> Vec<JobJson> {
+        self.trim();
+        self.jobs.into_iter().map(|(_, job)| job).collect()
+    }
+
+    /// The sort is stable, so equal jobs stay in the order of the list.
+    fn trim(&mut self) {
+        self.jobs.sort_by(|(left, _), (right, _)| self.key.compare(left, right));
+        self.jobs.truncate(self.count);
+    }
 }
 
 impl SortKey {
-    fn sort(&self, jobs: Vec<JobJson>) -> Vec<JobJson> {
-        let mut keyed: Vec<(SortValue, JobJson)> = jobs.into_iter().map(|job| (self.value(&job), job)).collect();
-        keyed.sort_by(|(left, _), (right, _)| self.compare(left, right));
-        keyed.into_iter().map(|(_, job)| job).collect()
-    }
-
     fn value(&self, job: &JobJson) -> SortValue {
         let value = columns::value(&self.column, job);
         if value.is_null() {
@@ -93,12 +121,16 @@ mod tests {
 
     #[test]
     fn sort_by_parameter_compares_numbers_and_puts_missing_values_last() {
-        let order = |key: &str| -> Vec<u64> {
+        let order = |key: &str, count| -> Vec<u64> {
             let values = [json!(null), json!("10"), json!("auto"), json!("1e-3"), json!(9)];
             let jobs = (1..).zip(values).map(|(id, lr): (u64, _)| sample(json!({ "id": id, "params": { "lr": lr } })));
-            key.parse::<SortKey>().unwrap().sort(jobs.collect()).iter().map(JobJson::id).collect()
+            let mut first = FirstJobs { key: &key.parse().unwrap(), count, jobs: Vec::new() };
+            jobs.for_each(|job| first.add(job));
+            first.finish().iter().map(JobJson::id).collect()
         };
-        assert_eq!(order("params.lr"), [4, 5, 2, 3, 1]);
-        assert_eq!(order("-params.lr"), [2, 5, 4, 3, 1]);
+        assert_eq!(order("params.lr", usize::MAX), [4, 5, 2, 3, 1]);
+        assert_eq!(order("-params.lr", 5), [2, 5, 4, 3, 1]);
+        assert_eq!(order("params.lr", 1), [4]);
+        assert_eq!(order("-params.lr", 2), [2, 5]);
     }
 }
