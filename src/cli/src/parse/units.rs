@@ -37,6 +37,14 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
     })
 }
 
+/// Parses a period after which jobs are archived or deleted. It needs a unit, because `90` could mean seconds or days.
+pub fn parse_retention(text: &str) -> Result<Duration, String> {
+    match text.trim().parse::<f64>() {
+        Ok(number) if number > 0.0 => Err(format!("invalid period '{text}': add a unit, as in {number}d or {number}s")),
+        _ => parse_duration(text),
+    }
+}
+
 /// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
 pub fn parse_clock_duration(text: &str) -> Option<Duration> {
     let (days, clock) = text.split_once('-').unwrap_or(("0", text));

@@ -63,7 +63,7 @@ fn parse_duration_or_never(text: &str) -> Result<OptionalDuration, String> {
     if text == "never" {
         Ok(OptionalDuration(None))
     } else {
-        units::parse_duration(text).map(|time| OptionalDuration(Some(time)))
+        units::parse_retention(text).map(|time| OptionalDuration(Some(time)))
     }
 }
 

@@ -85,7 +85,7 @@ fn parse_age(text: &str) -> Result<Setting<u64>, String> {
     if text == "never" {
         return Ok(Setting(None));
     }
-    units::parse_duration(text).map(|age| Setting(Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
+    units::parse_retention(text).map(|age| Setting(Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
 }
 
 fn parse_count(text: &str) -> Result<Setting<u64>, String> {
