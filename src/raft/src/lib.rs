@@ -95,7 +95,7 @@ pub const RAFT_LOG_TARGET: &str = "openraft";
 
 pub use backup::recover::{RecoverError, RecoverOptions, RecoveryOutcome};
 pub use backup::restore::{RestoreError, RestoreOptions, RestoreOutcome};
-pub use backup::{Backup, BackupError, BackupSummary, verify_backup, verify_backup_stream};
+pub use backup::{Backup, BackupError, BackupSummary, backup_cluster, verify_backup, verify_backup_stream};
 pub use fatal::{FatalError, is_raft_shutting_down};
 pub use leadership::permit::{CommandPermit, PermitExtension, PermitGuard};
 pub use leadership::read_index::{Consistency, ReadError};

@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, CliOutput, Cluster, Node, Process, Session, eventually, raftq, raftq_ok};
+use crate::harness::{Call, CliOutput, Cluster, Node, Process, Session, bash_ok, eventually, raftq, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -255,12 +255,13 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     assert_eq!(progress(), None, "it was sent, but nobody has a copy where it should be");
 
     let old = cluster.directory().join("kept/raftq-2026-01-02T030405Z.raftq");
-    fs::write(&old, "old").unwrap();
+    let first = fs::read_dir(old.parent().unwrap()).unwrap().next().expect("the first backup exists").unwrap();
+    fs::copy(first.path(), &old).unwrap();
     fs::write(old.with_extension("raftq.partial"), "cut short").unwrap();
     fs::write(old.with_file_name("mine.raftq"), "mine").unwrap();
     let created = raftq_ok(&cluster, &[&["--json"], &into[..], &["cp \"$RAFTQ_BACKUP\" copy.raftq"]].concat());
-    assert_eq!(created.json()["deleted"].as_array().map(Vec::len), Some(2), "{created:?}");
-    assert_eq!(fs::read_dir(old.parent().unwrap()).expect("the file exists").count(), 2, "the new one, and mine");
+    assert_eq!(created.json()["deleted"].as_array().map(Vec::len), Some(1), "{created:?}");
+    assert_eq!(fs::read_dir(old.parent().unwrap()).expect("the file exists").count(), 3, "both new ones, and mine");
     verified(&cluster, &cluster.directory().join("copy.raftq"));
     let confirmed = progress();
     assert!(confirmed.is_some());
@@ -269,6 +270,30 @@ fn backup_is_recorded_only_after_copy_succeeds() {
     node.start();
     cluster.wait_ready(node);
     assert_eq!(progress(), confirmed, "a restart does not forget it");
+}
+
+#[test]
+fn backup_into_shared_directory_keeps_other_clusters_backups() {
+    let cluster = Cluster::of_one();
+    let other = Cluster::of_one();
+    let directory = cluster.directory().join("shared");
+    fs::create_dir(&directory).unwrap();
+    let foreign = directory.join("raftq-2026-01-02T030405Z.raftq");
+    raftq_ok(&other, &["cluster", "backup", "--out", foreign.to_str().unwrap()]);
+
+    raftq_ok(&cluster, &["cluster", "backup", "--into", "shared", "--keep-hourly", "0", "--keep-daily", "0"]);
+
+    assert!(foreign.exists());
+}
+
+#[test]
+fn redirect_backup_or_token_to_file_makes_it_private() {
+    let cluster = Cluster::of_one();
+    let script = "umask 022; raftq cluster backup --out - > b; raftq token create t --role read > t; stat -c %a b t";
+
+    let modes = bash_ok(&cluster, script);
+
+    assert_eq!(modes.trim(), "600\n600");
 }
 
 /// Submits jobs in many different states that remain stable.

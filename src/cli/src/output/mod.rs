@@ -16,6 +16,7 @@ pub mod formulas;
 pub mod humanize;
 pub mod job_settings;
 pub mod job_text;
+pub mod private_stdout;
 pub mod queue_table;
 pub mod restarts;
 pub mod security_warnings;

@@ -90,6 +90,14 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
+/// Reads only the header of a backup, and returns the cluster that wrote it.
+///
+/// # Errors
+/// The file does not start like a backup.
+pub fn backup_cluster(path: &Path) -> Result<ClusterId, SnapshotError> {
+    Ok(file::SnapshotDecoder::new(File::open(path)?).header()?.cluster)
+}
+
 /// Reads an entire backup and summarizes its contents. Calls `progress` with the size of each row.
 ///
 /// # Errors

@@ -52,7 +52,7 @@ pub use logging::start_with_level as log_to_stderr;
 pub use raftq_common::os::disk::{DiskSpace, disk_space};
 pub use raftq_common::os::shutdown_signals::TerminationSignals;
 /// Reading a backup needs no node.
-pub use raftq_raft::{BackupSummary, verify_backup_stream as examine_backup};
+pub use raftq_raft::{BackupSummary, backup_cluster, verify_backup_stream as examine_backup};
 pub use reload::ConfigLoader;
 pub use shutdown::ShutdownPhase;
 

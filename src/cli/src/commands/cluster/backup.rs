@@ -18,7 +18,7 @@ use raftq_api::{
 };
 use raftq_client::{Client, ClientError, Download, TIMEOUT_DEFAULT};
 use raftq_common::clock::Clock;
-use raftq_server::node::{BackupSummary, examine_backup};
+use raftq_server::node::{BackupSummary, backup_cluster, examine_backup};
 use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -54,10 +54,10 @@ pub struct BackupArgs {
         conflicts_with = "into"
     )]
     out: Option<PathBuf>,
-    /// Write a new backup file to this directory and prune old backups. Use a separate directory for each cluster
+    /// Write a new backup file to this directory and prune this cluster's old backups
     #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
     into: Option<PathBuf>,
-    /// With --into, retain the newest backup from each of the last N hours that have a backup
+    /// With --into, retain all backups of the last N hours, and the newest from each of the last N hours that have one
     #[arg(long, value_name = "N", default_value_t = 48, conflicts_with = "out")]
     keep_hourly: usize,
     /// With --into, retain the newest backup from each of the last N days that have a backup
@@ -128,10 +128,13 @@ async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Pat
     let keep = RetentionPolicy { hourly: args.keep_hourly, daily: args.keep_daily };
     let now = i64::try_from(Clock::system().wall_ms()).map_err(anyhow::Error::from)?;
     let now = Timestamp::from_millisecond(now).map_err(anyhow::Error::from)?;
-    let mut directory = BackupDir::open(path, keep, now).with_context(unusable)?;
-    directory.delete_abandoned().with_context(unusable)?;
 
     let download = request_backup(context).await?;
+    let cluster = fetch_status(context).await?.cluster.clone();
+    let is_own = move |file: &Path| backup_cluster(file).is_ok_and(|owner| Some(owner.to_string()) == cluster);
+    let mut directory = BackupDir::open(path, keep, now, Box::new(is_own)).with_context(unusable)?;
+    directory.delete_abandoned().with_context(unusable)?;
+
     let mut deleted = directory.prune_before_backup().with_context(unusable)?;
     deleted.extend(free_space(context, &directory, path, download.length.unwrap_or(0))?);
 
@@ -150,8 +153,8 @@ fn free_space(context: &CliContext, directory: &BackupDir, path: &Path, bytes: u
     let unusable = || format!("cannot store backups in {}", path.display());
     let deleted = directory.free_space(bytes).with_context(unusable)?.map_err(|shortfall| {
         CliError::Other(anyhow::anyhow!(
-            "the disk of {} has too little space for a backup of {} MB; free {} MB, or use another disk. Backups \
-             from the last seven days are never deleted",
+            "the disk of {} has too little space for a backup of {} MB; free {} MB, use another disk, or \
+             lower --keep-hourly. Recent backups and seven daily ones are never deleted",
             path.display(),
             bytes.div_ceil(1 << 20),
             shortfall.div_ceil(1 << 20)
@@ -230,6 +233,7 @@ async fn backup_to_stdout(context: &CliContext) -> CliResult {
     if io::stdout().is_terminal() {
         return Err(CliError::usage("a backup is binary data: write it to a file or into a pipe"));
     }
+    crate::output::private_stdout::make_stdout_private()?;
     let unwritable = || "cannot write to standard output".to_owned();
     receive(context, request_backup(context).await?, &mut io::stdout(), unwritable).await?;
     io::stdout().flush().with_context(unwritable)?;

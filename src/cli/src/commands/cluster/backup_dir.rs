@@ -5,7 +5,7 @@
 //!   raftq-2026-12-23T210000Z.raftq.partial    a backup in progress, locked by its writer
 //! ```
 //!
-//! Other files in the directory are never modified.
+//! Other files in the directory are never modified, and neither are the backups of another cluster.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,7 +15,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use jiff::{Timestamp, ToSpan, civil, tz::TimeZone};
+use jiff::{SignedDuration, Timestamp, ToSpan, civil, tz::TimeZone};
 use nix::fcntl::{Flock, FlockArg};
 use raftq_common::os::disk::{DiskSpace, disk_space};
 
@@ -31,6 +31,8 @@ const RESERVED_BYTES_MAX: u64 = 1 << 30;
 type BackupTime = civil::DateTime;
 
 /// The number of hourly and daily backups to retain. Hours and days without a backup are not counted.
+///
+/// All backups of the last `hourly` hours stay too, so that a backup after a mistake never replaces the good one.
 #[derive(Clone, Copy, Debug)]
 pub struct RetentionPolicy {
     pub hourly: usize,
@@ -41,7 +43,11 @@ pub struct BackupDir {
     path: PathBuf,
     keep: RetentionPolicy,
     now: BackupTime,
+    is_own: OwnerCheck,
 }
+
+/// Returns whether a file is a backup of the cluster that is being backed up.
+type OwnerCheck = Box<dyn Fn(&Path) -> bool + Send + Sync>;
 
 /// A backup in progress, which is renamed when complete.
 pub struct PartialBackup {
@@ -52,9 +58,9 @@ pub struct PartialBackup {
 
 impl BackupDir {
     /// Creates the directory if necessary, with access for the owner only.
-    pub fn open(path: &Path, keep: RetentionPolicy, now: Timestamp) -> io::Result<Self> {
+    pub fn open(path: &Path, keep: RetentionPolicy, now: Timestamp, is_own: OwnerCheck) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
-        Ok(Self { path: path.to_owned(), keep, now: now.to_zoned_datetime(TimeZone::UTC).datetime() })
+        Ok(Self { path: path.to_owned(), keep, now: now.to_zoned_datetime(TimeZone::UTC).datetime(), is_own })
     }
 
     /// Starts a backup, allowing for another backup that started in the same second.
@@ -97,12 +103,14 @@ impl BackupDir {
         let existing = self.backups()?;
         let mut with_next = existing.clone();
         with_next.insert(self.now);
-        self.delete(self.keep.expired_backups(&with_next).into_iter().filter(|old| Some(old) != existing.last()))
+        self.delete(
+            self.keep.expired_backups(&with_next, self.now).into_iter().filter(|old| Some(old) != existing.last()),
+        )
     }
 
     /// Deletes the backups that the retention policy does not cover.
     pub fn prune(&self) -> io::Result<Vec<String>> {
-        self.delete(self.keep.expired_backups(&self.backups()?).into_iter())
+        self.delete(self.keep.expired_backups(&self.backups()?, self.now).into_iter())
     }
 
     /// Deletes additional backups, least valuable first, to free space for a backup of `bytes`. If that would not be
@@ -111,7 +119,8 @@ impl BackupDir {
         let DiskSpace { free, total, .. } = disk_space(&self.path)?;
         let mut shortfall = (bytes + RESERVED_BYTES_MAX.min(total / 4)).saturating_sub(free);
         let mut chosen = Vec::new();
-        for old in eviction_candidates(&self.backups()?) {
+        let candidates = eviction_candidates(&self.backups()?);
+        for old in candidates.into_iter().filter(|old| !self.keep.is_recent(*old, self.now)) {
             if shortfall == 0 {
                 break;
             }
@@ -126,13 +135,14 @@ impl BackupDir {
         backups.map(backup_file_name).map(delete).collect()
     }
 
-    /// Returns the existing backups. Backups that a wrong clock dated in the future are neither counted nor deleted.
+    /// Returns the cluster's backups. Those that a wrong clock dated in the future are neither counted nor deleted.
     fn backups(&self) -> io::Result<BTreeSet<BackupTime>> {
         Ok(self
             .file_names()?
             .iter()
             .filter_map(|name| parse_backup_time(name))
             .filter(|start_time| *start_time <= self.now)
+            .filter(|start_time| (self.is_own)(&self.path.join(backup_file_name(*start_time))))
             .collect())
     }
 
@@ -151,11 +161,17 @@ impl BackupDir {
 
 impl RetentionPolicy {
     /// Returns the backups that the retention policy does not cover. The newest backup is always retained.
-    fn expired_backups(self, backups: &BTreeSet<BackupTime>) -> BTreeSet<BackupTime> {
+    fn expired_backups(self, backups: &BTreeSet<BackupTime>, now: BackupTime) -> BTreeSet<BackupTime> {
         let mut retained = newest_per_period(backups, hour, self.hourly);
         retained.extend(newest_per_period(backups, civil::DateTime::date, self.daily));
+        retained.extend(backups.iter().filter(|start_time| self.is_recent(**start_time, now)));
         retained.extend(backups.last());
         backups - &retained
+    }
+
+    fn is_recent(self, start_time: BackupTime, now: BackupTime) -> bool {
+        let hours = i32::try_from(self.hourly).unwrap_or(i32::MAX);
+        now.duration_since(start_time) < SignedDuration::from_hours(hours.into())
     }
 }
 
@@ -200,7 +216,8 @@ mod tests {
     }
 
     fn directory(path: &Path, hourly: usize, daily: usize, now: &str) -> BackupDir {
-        BackupDir::open(path, RetentionPolicy { hourly, daily }, format!("{now}Z").parse().unwrap()).unwrap()
+        let now = format!("{now}Z").parse().unwrap();
+        BackupDir::open(path, RetentionPolicy { hourly, daily }, now, Box::new(|_| true)).unwrap()
     }
 
     fn names(directory: &BackupDir) -> Vec<String> {
@@ -221,7 +238,8 @@ mod tests {
         ];
         let backups: BTreeSet<BackupTime> = times.map(at).into();
         let pattern = |hourly, daily| {
-            let retained = &backups - &RetentionPolicy { hourly, daily }.expired_backups(&backups);
+            let retained =
+                &backups - &RetentionPolicy { hourly, daily }.expired_backups(&backups, at("2027-01-01T00:00"));
             times.iter().map(|time| if retained.contains(&at(time)) { 'k' } else { '-' }).collect::<String>()
         };
 
@@ -229,6 +247,17 @@ mod tests {
         assert_eq!(pattern(0, 2), "--k--k");
         assert_eq!(pattern(2, 9), "k-kk-k");
         assert_eq!(pattern(0, 0), "-----k", "the newest stays");
+    }
+
+    #[test]
+    fn retention_keeps_every_recent_backup() {
+        let times =
+            ["2026-12-19T08:10", "2026-12-19T08:20", "2026-12-19T09:10", "2026-12-19T09:20", "2026-12-21T08:50"];
+        let policy = RetentionPolicy { hourly: 48, daily: 30 };
+
+        let expired = policy.expired_backups(&times.map(at).into(), at("2026-12-21T09:00"));
+
+        assert_eq!(expired, [at("2026-12-19T08:10")].into());
     }
 
     #[test]

@@ -176,6 +176,7 @@ pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
             Ok(ExitKind::Ok)
         }
         TokenCommand::Draw => {
+            crate::output::private_stdout::make_stdout_private()?;
             context.output.line(Secret::draw().reveal())?;
             Ok(ExitKind::Ok)
         }
@@ -209,6 +210,7 @@ async fn create(context: &CliContext, args: CreateArgs) -> CliResult {
 
 /// Generates a token, registers its digest with the cluster, and prints the token.
 async fn issue_token(context: &CliContext, request: TokenRequest, tenant: Option<Arc<str>>) -> CliResult {
+    crate::output::private_stdout::make_stdout_private()?;
     let secret = Secret::draw();
     let request = TokenRequest { id: secret.id().into(), sha256: secret.hexadecimal_digest().into(), ..request };
     context.request(CreateToken).body(&request).send().await?;
