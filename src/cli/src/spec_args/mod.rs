@@ -2,7 +2,6 @@
 
 pub mod conflict_args;
 pub mod cwd;
-mod env_file;
 mod job_args;
 mod patch;
 pub mod placeholders;
@@ -203,7 +202,6 @@ impl JobArgs {
 
         let mut hints: Vec<String> = hints.into_iter().flatten().collect();
         hints.extend(self.script().iter().flat_map(Script::warnings));
-        hints.extend(self.env_file.iter().flat_map(|file| env_file::warnings(file, cwd)));
         hints
     }
 

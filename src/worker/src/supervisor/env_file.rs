@@ -32,10 +32,10 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
     // The decoder's message would quote a byte of the file.
     let text = encoding::decode_text(&bytes).map_err(|_| refuse("not valid UTF-8".into()))?;
     let variables = parse_variables(&text).map_err(refuse)?;
-    let new: Vec<(&str, &str)> =
+    let new: Vec<(&str, String)> =
         variables.into_iter().filter(|(name, _)| !file.above.iter().any(|above| above == name)).collect();
     if let Some((_, path)) = new.iter().rfind(|(name, _)| *name == "PATH") {
-        start.path = (*path).to_owned();
+        start.path.clone_from(path);
     }
 
     let mut env = CStringArray::default();
@@ -49,33 +49,52 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
     Ok(())
 }
 
-/// Parses lines like `NAME=value`, `NAME="two words"` and `export NAME=value`, without expanding anything. If a name
-/// occurs twice, the last value wins.
-fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
-    let mut variables: Vec<(&str, &str)> = Vec::new();
-    for (number, line) in text.lines().flat_map(|line| line.split('\r')).enumerate() {
+/// Parses lines like `NAME=value # comment`, `NAME="two words"` and `export NAME=value`. If a name occurs twice, the
+/// last value wins.
+///
+/// The dotenv libraries always expand `$NAME`, which would silently shorten a password.
+fn parse_variables(text: &str) -> Result<Vec<(&str, String)>, String> {
+    let mut variables: Vec<(&str, String)> = Vec::new();
+    for (number, line) in (1_u64..).zip(text.lines().flat_map(|line| line.split('\r'))) {
         let line = line.trim();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
 
         let line = line.strip_prefix("export ").unwrap_or(line);
-        let (name, value) = line.split_once('=').ok_or_else(|| format!("line {} is not NAME=VALUE", number + 1))?;
+        let (name, value) = line.split_once('=').unwrap_or_default();
         let name = name.trim();
         if name.is_empty() || name.contains(char::is_whitespace) || line.contains('\0') {
-            return Err(format!("line {} is not NAME=VALUE", number + 1));
+            return Err(format!("line {number} is not NAME=VALUE"));
         }
+        let value = parse_value(value).ok_or_else(|| {
+            format!("line {number} has an unclosed quote or text after the closing one; put the whole value in quotes")
+        })?;
 
-        // The last definition of a name wins.
         variables.retain(|(other, _)| *other != name);
-        variables.push((name, unquote(value.trim())));
+        variables.push((name, value));
     }
     Ok(variables)
 }
 
-fn unquote(value: &str) -> &str {
-    let unquote = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
-    unquote('"').or_else(|| unquote('\'')).unwrap_or(value)
+fn parse_value(text: &str) -> Option<String> {
+    let mut chars = text.trim_start().chars();
+    let Some(quote @ ('"' | '\'')) = chars.next() else { return Some(without_comment(text).to_owned()) };
+
+    let mut value = String::new();
+    loop {
+        match chars.next()? {
+            char if char == quote => return without_comment(chars.as_str()).is_empty().then_some(value),
+            '\\' if quote == '"' && chars.as_str().starts_with(['"', '\\', '$', '`']) => value.extend(chars.next()),
+            char => value.push(char),
+        }
+    }
+}
+
+/// As in a shell, `#` starts a comment only after whitespace.
+fn without_comment(text: &str) -> &str {
+    let comment = text.match_indices('#').find(|(at, _)| text[..*at].ends_with([' ', '\t']));
+    text[..comment.map_or(text.len(), |(at, _)| at)].trim()
 }
 
 #[cfg(test)]
@@ -84,12 +103,31 @@ mod tests {
 
     #[test]
     fn variables_parse_in_common_formats() {
-        let text = "# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\rD=\nA=it's\nE=\"\n";
-        let expected = [("B", "two words"), ("C", "x=y"), ("D", ""), ("A", "it's"), ("E", "\"")];
-        assert_eq!(parse_variables(text).unwrap(), expected);
-        for wrong in ["A=1\nsecret", "=secret", "A B=secret"] {
+        let text = "# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\rD=\nA=it's\n";
+        let expected = [("B", "two words"), ("C", "x=y"), ("D", ""), ("A", "it's")];
+        assert_eq!(parse_variables(text).unwrap(), expected.map(|(name, value)| (name, value.to_owned())));
+    }
+
+    #[test]
+    fn parse_comments_and_escapes_as_a_shell_does() {
+        for (text, expected) in [
+            ("prod # live", "prod"),
+            (" # unset", ""),
+            ("#a#b$c", "#a#b$c"),
+            (r#""a #b" # note"#, "a #b"),
+            (r#""{\"a\": 1}""#, r#"{"a": 1}"#),
+            (r#""a\\b\n""#, r"a\b\n"),
+            (r"'a\\b\'", r"a\\b\"),
+        ] {
+            assert_eq!(parse_value(text).as_deref(), Some(expected), "{text}");
+        }
+    }
+
+    #[test]
+    fn parse_malformed_line_fails_without_quoting_it() {
+        for wrong in ["A=1\nsecret", "=secret", "A B=secret", "A=\"secret", "A='a'secret"] {
             let error = parse_variables(wrong).unwrap_err();
-            assert!(error.ends_with("is not NAME=VALUE"), "{error}");
+            assert!(error.starts_with("line "), "{error}");
             assert!(!error.contains("secret"), "{error}");
         }
     }
