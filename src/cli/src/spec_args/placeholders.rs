@@ -44,43 +44,40 @@ pub fn unknown_names<'t>(text: &'t str, columns: &[String]) -> Vec<&'t str> {
         name.is_empty() || is_word && name.chars().all(|char| char.is_alphanumeric() || " _-.()/".contains(char))
     };
     let is_unknown = |(start, name): &(usize, &str)| {
-        is_name(name) && !text[..*start].ends_with(['$', '%']) && columns.iter().all(|column| column != name)
+        is_name(name) && !is_escaped(text, *start) && columns.iter().all(|column| column != name)
     };
     braced_names(text).filter(is_unknown).map(|(_, name)| name).collect()
 }
 
-/// Returns a warning for each single word in braces that names no column, and for each text that resembles a column.
+/// Returns a warning for each single word in braces that names no column.
 pub fn unknown_name_warnings(text: &str, columns: &[String]) -> Vec<String> {
-    let warning = |name: &str| {
-        let suggestion = suggestion(name, columns);
-        let is_word = !name.is_empty() && name.chars().all(is_name_char);
-        (is_word || !suggestion.is_empty())
-            .then(|| format!("the table has no column `{name}`, so `{{{name}}}` is used as written{suggestion}"))
-    };
-    unknown_names(text, columns).into_iter().filter_map(warning).collect()
+    let words =
+        unknown_names(text, columns).into_iter().filter(|name| !name.is_empty() && name.chars().all(is_name_char));
+    words.map(|name| format!("the table has no column `{name}`, so `{{{name}}}` is used as written")).collect()
 }
 
-/// Reports placeholders in shell text, and variables that belong to no column.
-pub fn shell_warnings(text: &str, columns: &[String]) -> Vec<String> {
-    let known: Vec<String> = columns.iter().map(|column| variable_name(column)).collect();
-    let used: Vec<&str> =
-        text.split(|char| !is_name_char(char)).filter(|word| word.starts_with(VARIABLE_PREFIX)).collect();
+/// Returns whether shell text has the column's placeholder, other than as `\{NAME}`, `${NAME}` or `%{NAME}`.
+pub fn has_unescaped(text: &str, column: &str) -> bool {
+    braced_names(text).any(|(start, name)| name == column && !is_escaped(text, start))
+}
 
-    let mut warnings = Vec::new();
-    for (column, variable) in columns.iter().zip(&known) {
-        if text.contains(&format!("{{{column}}}")) && !used.contains(&variable.as_str()) {
-            warnings.push(format!("`{{{column}}}` is not replaced in shell text; use \"${variable}\" instead"));
-        } else if text.match_indices(&format!("{{{column}}}")).any(|(at, _)| !text[..at].ends_with(['$', '\\'])) {
-            warnings.push(format!(
-                "`{{{column}}}` is not replaced in shell text that also uses {variable}; use the variable everywhere"
-            ));
-        }
-    }
+fn is_escaped(text: &str, brace: usize) -> bool {
+    text[..brace].ends_with(['$', '%', '\\'])
+}
 
-    for variable in used.into_iter().filter(|variable| known.iter().all(|known| known != variable)) {
-        warnings.push(format!("no column sets the variable `{variable}`{}", suggestion(variable, &known)));
-    }
-    warnings
+/// Returns whether the text has this variable's name.
+pub fn has_word(text: &str, variable: &str) -> bool {
+    text.split(|char| !is_name_char(char)).any(|word| word == variable)
+}
+
+/// Returns the columns' variables that shell text expands without a default: `$NAME` or `${NAME}`.
+pub fn required_variables(text: &str) -> impl Iterator<Item = &str> {
+    text.match_indices(VARIABLE_PREFIX).filter_map(|(start, _)| {
+        let (before, rest) = text.split_at(start);
+        let (name, after) = rest.split_at(rest.find(|char| !is_name_char(char)).unwrap_or(rest.len()));
+        let is_expanded = before.ends_with('$') || before.ends_with("${") && after.starts_with('}');
+        (is_expanded && name != VARIABLE_PREFIX).then_some(name)
+    })
 }
 
 /// Returns the end of a sentence that suggests one of the known names, or nothing.
@@ -117,7 +114,7 @@ pub fn variable_name(column: &str) -> String {
 }
 
 /// Returns whether the character can be part of a variable's name.
-pub(super) fn is_name_char(char: char) -> bool {
+fn is_name_char(char: char) -> bool {
     char.is_ascii_alphanumeric() || char == '_'
 }
 

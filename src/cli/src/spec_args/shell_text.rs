@@ -1,10 +1,13 @@
 //! Turns the placeholders of `--shell` into references to the row's variables (docs/reference/tables.md, Shell text).
 //!
 //! The shell expands a quoted variable without parsing its value, so the value stays text. The values never pass through
-//! this module, which only has to know whether a placeholder is already in quotes. It replaces none in syntax for which
+//! this module, which only has to know whether a placeholder is already in quotes. It rejects one in syntax for which
 //! it cannot tell, or in which a shell would evaluate the value.
 
 use super::placeholders::{self, SHELLS, Segment, variable_name};
+
+/// Ends each message that rejects braces.
+pub const LITERAL_BRACES: &str = r"For literal braces, write \{NAME} in --shell, or {''NAME} inside its single quotes";
 
 /// Syntax that has its own rules for quotes, or that evaluates a value as arithmetic.
 const UNSUPPORTED_SYNTAX: [&str; 6] = ["`", "<<", "((", "[[", "$[", "$'"];
@@ -31,27 +34,20 @@ struct QuoteTracker {
     unsupported: Option<&'static str>,
 }
 
-/// Replaces the placeholders. The braces stay if the text already uses the column's variable.
-///
-/// Text such as `jq '{name}'` needs its braces, so a placeholder that cannot be replaced is an error only if another one
-/// shows that the text was written with placeholders.
+/// Replaces the placeholders. Fails if one cannot be replaced, because every row would then get the same text.
 pub fn reference_columns(text: &str, columns: &[String]) -> Result<String, String> {
     let mut tracker = QuoteTracker { unsupported: evaluating_command(text), ..QuoteTracker::default() };
     let mut rewritten = String::new();
-    let mut problem = None;
 
     for segment in placeholders::split(text, columns) {
         let part = match segment {
             Segment::Literal(literal) => literal.to_owned(),
-            Segment::Column(column) => tracker.reference(text, &columns[column]).unwrap_or_else(|message| {
-                problem.get_or_insert(message);
-                format!("{{{}}}", columns[column])
-            }),
+            Segment::Column(column) => tracker.reference(text, &columns[column])?,
         };
         tracker.read(&part);
         rewritten.push_str(&part);
     }
-    problem.filter(|_| rewritten != text).map_or(Ok(rewritten), Err)
+    Ok(rewritten)
 }
 
 fn evaluating_command(text: &str) -> Option<&'static str> {
@@ -70,25 +66,24 @@ fn evaluating_command(text: &str) -> Option<&'static str> {
 impl QuoteTracker {
     fn reference(&self, text: &str, column: &str) -> Result<String, String> {
         let variable = variable_name(column);
-        let uses_variable = text.split(|char| !placeholders::is_name_char(char)).any(|word| word == variable);
-        if uses_variable
-            || self.is_escaped
-            || self.previous == Some('$')
-            || self.open.last() == Some(&Enclosure::Comment)
-        {
-            return Ok(format!("{{{column}}}"));
+        let literal = format!("{{{column}}}");
+        if self.is_escaped || self.previous == Some('$') || self.open.last() == Some(&Enclosure::Comment) {
+            return Ok(literal);
         }
 
         let place = match (self.unsupported, self.open.last()) {
+            _ if placeholders::has_word(text, &variable) => "in shell text that also uses its variable".to_owned(),
             (Some(syntax), _) => format!("in shell text that uses {syntax}"),
             (None, Some(Enclosure::SingleQuotes)) => "in single quotes".to_owned(),
             _ if self.open.contains(&Enclosure::Expansion) => "inside ${...}".to_owned(),
             (None, Some(Enclosure::DoubleQuotes)) => return Ok(format!("${{{variable}}}")),
             (None, _) => return Ok(format!("\"${{{variable}}}\"")),
         };
-        Err(format!(
-            "cannot replace `{{{column}}}` {place}: the value might not stay text; read the variable {variable} instead"
-        ))
+        // This is the syntax of formats, as in `curl -w '%{url}'`.
+        if self.previous == Some('%') {
+            return Ok(literal);
+        }
+        Err(format!("cannot replace `{literal}` {place}; read the variable {variable} instead. {LITERAL_BRACES}"))
     }
 
     fn read(&mut self, text: &str) {
@@ -149,7 +144,7 @@ mod tests {
             (r#"printf '<%s>' "$(printf %s {v} "({v})") {v}""#, "<V(V) V>"),
             ("# it's {v}\n(printf '<%s>' '[[$' {v})", "<[[$><V>"),
             (r"v=1; printf '<%s>' ${v} \{v} {w} \${v}", "<1><{v}><{w}><$V>"),
-            (r#"printf '<%s>' '{v}' "$RAFTQ_PARAM_v""#, "<{v}><V>"),
+            (r#"printf '<%s>' '{''v}' '%{v}' "$RAFTQ_PARAM_v""#, "<{v}><%{v}><V>"),
         ] {
             let script = reference_columns(text, &["v".to_owned()]).expect(text);
             let output = Command::new("sh").args(["-c", &script]).env("RAFTQ_PARAM_v", VALUE).output().unwrap();
@@ -158,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn reference_column_where_it_could_be_code_keeps_the_braces() {
+    fn reference_column_where_it_could_be_code_fails() {
         for text in [
             "awk '$1 > {v}'",
             "echo $(({v} + 1))",
@@ -169,18 +164,11 @@ mod tests {
             "eval ls {v}",
             "trap \"ls {v}\" EXIT",
             "ssh host ls {v}",
+            "run $RAFTQ_PARAM_v > {v}.log",
             "cd out;/bin/bash -c \"ls {v}\"",
         ] {
-            let columns = ["v".to_owned()];
-            assert_eq!(reference_columns(text, &columns).as_deref(), Ok(text));
-            assert!(placeholders::shell_warnings(text, &columns)[0].contains("RAFTQ_PARAM_v"));
+            let error = reference_columns(text, &["v".to_owned()]).expect_err(text);
+            assert!(error.contains("read the variable RAFTQ_PARAM_v"), "{error}");
         }
-    }
-
-    #[test]
-    fn reference_only_some_columns_fails() {
-        let outcome = reference_columns("awk '$1 > {v}' {file}", &["v".to_owned(), "file".to_owned()]);
-
-        assert!(outcome.expect_err("one placeholder is in quotes").contains("RAFTQ_PARAM_v"));
     }
 }

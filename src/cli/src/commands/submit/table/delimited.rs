@@ -43,18 +43,11 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
     }
     let header = Header::parse(&names, &mut table)?;
 
-    let mut short_line = None;
     let mut unnamed = BTreeSet::new();
-    let mut commented_line = None;
     for record in records {
         let record = record?;
+        check_is_data(&record, &names)?;
 
-        if record.fields.first().is_some_and(|field| !field.is_quoted && field.text.trim_start().starts_with('#')) {
-            commented_line.get_or_insert(record.line);
-        }
-        if header.columns.iter().skip(record.fields.len()).any(Option::is_some) {
-            short_line.get_or_insert(record.line);
-        }
         let fields = (1_usize..).zip(&record.fields).zip(&header.columns);
         unnamed
             .extend(fields.filter(|((_, field), column)| column.is_none() && !field.is_blank()).map(|((at, _), _)| at));
@@ -64,16 +57,21 @@ pub fn parse(text: &str, candidates: &[u8]) -> Result<Table, SyntaxError> {
 
     non_data::check_rows(&table)?;
     table.warnings.extend(unnamed.into_iter().map(|at| format!("ignored column {at}, which has no name")));
-    table.warnings.extend(
-        short_line.map(|line| format!("line {line} has fewer values than the header, so its last columns are empty")),
-    );
-    table.warnings.extend(commented_line.map(|line| {
-        format!(
-            "line {line} starts with `#` and gets a job, because tables have no comments; delete it, or quote the value"
-        )
-    }));
     table.warnings.extend(decimal_comma_warning(&table.rows).filter(|_| delimiter != b','));
     Ok(table)
+}
+
+/// Rejects a comment, and the header of a file that was appended to another.
+fn check_is_data(record: &Record, header: &Record) -> Result<(), SyntaxError> {
+    let is_comment = |field: &Field| !field.is_quoted && field.text.trim_start().starts_with('#');
+    let message = if record.texts() == header.texts() {
+        "the row repeats the column names; delete it, or use JSON to submit these values"
+    } else if record.fields.first().is_some_and(is_comment) {
+        "the row starts with `#`, but tables have no comments; delete it, or put the value in double quotes"
+    } else {
+        return Ok(());
+    };
+    Err(SyntaxError { line: record.line, message: message.to_owned() })
 }
 
 impl Record {
@@ -106,8 +104,11 @@ impl Header {
             header.columns.push((!name.is_empty()).then(|| table.add_column(name, line)).transpose()?);
         }
 
-        if table.columns.iter().all(|name| name.parse::<f64>().is_ok_and(f64::is_finite)) {
-            table.warnings.push(format!("line {line} has only numbers, but it names the columns and gets no job"));
+        let is_number = |field: &Field| !field.is_quoted && field.text.trim().parse().is_ok_and(f64::is_finite);
+        if record.fields.iter().filter(|field| !field.is_blank()).all(is_number) {
+            let message = "the first row must name the columns, but has only numbers; add the names, or put these \
+                           in double quotes";
+            return Err(SyntaxError { line, message: message.to_owned() });
         }
         Ok(header)
     }
@@ -129,7 +130,8 @@ impl Header {
             let text = fields.get(at).map_or(Ok(""), |field| self.value(field, *line))?;
             cells.push(Cell { column, value: CellValue::Text(formulas::restore(text)) });
         }
-        Ok(Row { line: *line, cells })
+        let omitted = self.columns.iter().skip(fields.len()).flatten().copied().collect();
+        Ok(Row { line: *line, cells, omitted })
     }
 
     fn value<'f>(&self, field: &'f Field, line: u64) -> Result<&'f str, SyntaxError> {

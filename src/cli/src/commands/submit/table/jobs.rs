@@ -101,6 +101,7 @@ impl TableJobs {
             session_keys: SessionKeys::new(),
         };
         jobs.check_placeholders()?;
+        jobs.check_references().map_err(|cause| CliError::usage(format!("cannot use the table: {cause}")))?;
         Ok(jobs)
     }
 
@@ -235,25 +236,11 @@ impl TableJobs {
         Ok(spec)
     }
 
-    /// Returns hints about the file, and about references to columns that will not work.
+    /// Returns hints about the file, and about words in braces, which programs such as `jq` need as they are.
     pub fn warnings(&self) -> Vec<String> {
-        let spec = &self.template.spec;
         let columns = &self.table.columns;
-        let labels = spec.groups.iter().chain(&spec.queue).chain(&spec.tenant).map(|label| &**label);
-        let fixed = labels.chain(spec.limits.iter().chain(&spec.comment).map(|text| &**text));
-
-        let mut hints = BTreeSet::new();
-        hints.extend(self.filled_texts().flat_map(|text| placeholders::unknown_name_warnings(text, columns)));
-        hints.extend(self.shell_text().into_iter().flat_map(|text| placeholders::shell_warnings(text, columns)));
-        let shell = spec.shell.iter().flat_map(|text| placeholders::unknown_names(text, columns));
-        let misspelled = shell.filter(|name| !placeholders::suggestion(name, columns).is_empty());
-        hints.extend(misspelled.flat_map(|name| placeholders::unknown_name_warnings(&format!("{{{name}}}"), columns)));
-        hints.extend(fixed.filter(|text| has_placeholder(text, columns)).map(|text| {
-            format!(
-                "`{text}` is used as written, because only the command, --name, --env, paths and resource requests \
-                 take placeholders"
-            )
-        }));
+        let hints: BTreeSet<String> =
+            self.filled_texts().flat_map(|text| placeholders::unknown_name_warnings(text, columns)).collect();
         self.table.warnings.iter().cloned().chain(hints).collect()
     }
 
@@ -280,7 +267,7 @@ impl TableJobs {
     }
 
     /// Returns the texts in which placeholders are replaced.
-    fn filled_texts(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn filled_texts(&self) -> impl Iterator<Item = &str> {
         let spec = &self.template.spec;
         let shell_text = spec.argv.as_deref().and_then(shell_text_position);
         let arguments = spec.argv.iter().flatten().enumerate().filter(move |(at, _)| Some(*at) != shell_text);
@@ -294,7 +281,7 @@ impl TableJobs {
             .chain(spec.name.as_deref())
     }
 
-    fn shell_text(&self) -> Option<&str> {
+    pub(super) fn shell_text(&self) -> Option<&str> {
         let spec = &self.template.spec;
         let in_argv = spec.argv.as_deref().and_then(|argv| argv.get(shell_text_position(argv)?));
         spec.shell.as_ref().or(in_argv).map(String::as_str)

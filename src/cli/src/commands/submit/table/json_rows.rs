@@ -57,7 +57,7 @@ pub fn parse(text: &str) -> Result<Table, SyntaxError> {
             cells.push(Cell { column, value });
             columns.insert(name, column);
         }
-        table.add_row(Row { line, cells })?;
+        table.add_row(Row { line, cells, omitted: Vec::new() })?;
     }
     Ok(table)
 }

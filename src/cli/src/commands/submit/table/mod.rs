@@ -1,7 +1,7 @@
 //! `--table`: one job per row of a CSV, TSV or JSON Lines file (docs/reference/tables.md).
 //!
 //! This module decodes the file, and `delimited` or `json_rows` parses it. `non_data` rejects rows that are not
-//! meant as jobs, and `jobs` turns a row into a spec. `keyed` identifies the rows with `--key`. Without it, `plan` compares
+//! meant as jobs, and `jobs` turns a row into a spec. `references` checks the command against the columns. `keyed` identifies the rows with `--key`. Without it, `plan` compares
 //! the table with a previous submission, whose rows `earlier` recognizes. The whole table is held in memory, so a mistake
 //! in any row stops the submission before it starts.
 
@@ -12,6 +12,7 @@ mod json_rows;
 mod keyed;
 mod non_data;
 mod plan;
+mod references;
 
 use std::path::Path;
 
@@ -42,6 +43,8 @@ struct Row {
     line: u64,
     /// A row of JSON can lack some columns.
     cells: Vec<Cell>,
+    /// The columns at the end for which a delimited row has no field. Their cells are empty.
+    omitted: Vec<usize>,
 }
 
 #[derive(Debug)]

@@ -92,6 +92,9 @@ fn read_invalid_table_reports_the_line() {
         (b"a\0,\0b\0", "line 1:", "UTF-8"),
         (b"sep=,\r\na,a\r\n", "line 2:", "two columns are named `a`"),
         (b"a,b\r\n\"x\r\ny\",1\r\n\r\n1,2,3\r\n", "line 5:", "3 values"),
+        (b"s,n\n\"#A\",1\n#B,2\n", "line 3:", "no comments"),
+        (b"s,n\nA,1\ns,n\nB,2\n", "line 3:", "repeats the column names"),
+        (b"0.1,2\n0.2,3\n", "line 1:", "only numbers"),
         (b"a,b\n1,\"2\n3,4\n", "line 2:", "not closed"),
         (b"a,b\n\"1,2\n\"3\",4\n", "line 2:", "not closed"),
         (b"a, b\n1, \"2\"\n", "line 2:", "remove the space"),
@@ -113,11 +116,11 @@ fn read_invalid_table_reports_the_line() {
 
 #[test]
 fn build_spec_substitutes_exact_column_names_once() {
-    let flags = "--cwd /srv/{a} -n n{a} -e E={b} --stdout o-%a-%j-{b} -- ./run --a={a} {b} {} {A} {{a}} '{a b}'";
+    let flags = "--cwd /srv/{a} -n n{a} -e E={b} --stdout o-%a-%j-{b} -- ./run --a={a} {b} {} {epoch} {{a}}";
 
     let spec = specs("a,b\n1,5% {a}\n", flags).remove(0);
 
-    assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{A}", "{1}", "{a b}"]));
+    assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{epoch}", "{1}"]));
     assert_eq!(spec["cwd"], "/srv/1");
     assert_eq!(spec["name"], "n1");
     assert_eq!(spec["stdout_file"], "o-1-%j-5%% {a}");
@@ -130,7 +133,7 @@ fn build_spec_substitutes_exact_column_names_once() {
 #[test]
 fn build_spec_with_shell_text_pastes_no_value() {
     assert_eq!(specs("a\n1\n", "--shell 'echo {a}'")[0]["shell"], r#"echo "${RAFTQ_PARAM_a}""#);
-    assert_eq!(specs("a\n1\n", "-- sh -c 'echo {a}' sh {a}")[0]["argv"], json!(["sh", "-c", "echo {a}", "sh", "1"]));
+    assert_eq!(specs("a\n1\n", "-- sh -c 'echo $1' sh {a}")[0]["argv"], json!(["sh", "-c", "echo $1", "sh", "1"]));
 }
 
 #[test]
@@ -156,26 +159,29 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
 }
 
 #[test]
-fn check_table_reports_probable_mistakes() {
+fn check_table_reports_ignored_and_unconverted_text() {
     for (text, flags, part) in [
-        ("lr\n1\n", "-- ./run {lr} {LR}", "no column `LR`, so `{LR}` is used as written; did you mean `lr`?"),
-        ("n,sample id\n1,2\n", "-- ./run {n} '{Sample id}'", "did you mean `sample id`?"),
-        ("n,learning-rate\n1,2\n", "-- ./run {n} {learning-rat}", "did you mean `learning-rate`?"),
-        ("lr\n1\n", "-- bash -c 'run {lr}'", "use \"$RAFTQ_PARAM_lr\""),
-        ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_lr > {lr}.log'", "also uses RAFTQ_PARAM_lr"),
-        ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
-        ("lr\n1\n", "-g run-{lr} -- ./run", "`run-{lr}` is used as written"),
-        ("lr\n1\n", "--shell 'run {LR}'", "did you mean `lr`?"),
-        ("s,file\n\"#A\",a\n#B,b\n", "-- ./run", "line 3 starts with `#`"),
+        ("lr\n1\n", "-- ./run {lr} {epoch}", "no column `epoch`, so `{epoch}` is used as written"),
         ("lr;n\n0,1;2\n", "-- ./run", "decimal commas"),
         (",lr\n0,1\n", "-- ./run", "ignored column 1"),
-        ("lr,n\n1\n", "-- ./run", "line 2 has fewer values"),
-        ("0.1,2\n0.2,3\n", "-- ./run", "only numbers"),
     ] {
         let warnings = jobs(text, flags).warnings();
         assert!(matches!(&*warnings, [warning] if warning.contains(part)), "{flags}: {warnings:?}");
     }
-    assert_eq!(jobs("lr,\n1,\n", "-- ./run {lr} {} ${HOME} {\"a\":1}").warnings(), [""; 0]);
+}
+
+#[test]
+fn use_table_with_intended_braces_or_unused_gaps_succeeds() {
+    for (text, flags) in [
+        ("lr,\n1,\n", "-- ./run {lr} {} ${HOME} {\"a\":1}"),
+        ("lr,note\n1\n", "-- ./run {lr}"),
+        ("lr,n\n1,\n", "-- ./run {n}"),
+        ("\"1\",\"2\"\n3,4\n", "-- ./run"),
+        ("lr\n1\n", r"--shell 'run {lr} \{lr} \{LR} ${RAFTQ_PARAM_seed:-1}; env | grep RAFTQ_PARAM_'"),
+        ("lr\n1\n", "-e RAFTQ_PARAM_seed=1 -- bash -c 'run $RAFTQ_PARAM_lr $RAFTQ_PARAM_seed ${lr}'"),
+    ] {
+        assert_eq!(jobs(text, flags).warnings(), [""; 0], "{flags}");
+    }
 }
 
 #[test]
@@ -186,12 +192,22 @@ fn use_columns_with_the_same_variable_fails() {
 }
 
 #[test]
-fn use_table_that_matches_no_placeholder_fails() {
+fn use_table_that_does_not_fit_the_command_fails() {
     for (text, flags, part) in [
         ("Model,LR\nsmall,1\n", "-- ./run {model} {lr}", "did you mean `Model`?"),
         ("sample id\n1\n", "-- ./run '{Sample id}'", "did you mean `sample id`?"),
         ("a.txt\nb.txt\n", "-- gzip {}", "`{}` matches none of its columns (`a.txt`)"),
         ("n\n1\n", "--cores {cores} -- ./run", "`{cores}` matches none"),
+        ("lr\n1\n", "-- ./run {lr} {LR}", "did you mean `lr`?"),
+        ("n,learning-rate\n1,2\n", "-- ./run {n} {learning-rat}", "did you mean `learning-rate`?"),
+        ("lane,sample\n1,a\n", "--shell 'echo {lane} > out-{smaple}'", "did you mean `sample`?"),
+        ("s\n1\n", "--shell 'n=$((2 * 2)); echo $n > {s}.out'", "read the variable RAFTQ_PARAM_s"),
+        ("lr\n1\n", "-- bash -c 'run {lr}'", "\"$RAFTQ_PARAM_lr\""),
+        ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
+        ("lr\n1\n", "-g run-{lr} -- ./run", "share the name `run-{lr}`"),
+        ("n,dir\n1,a\n2\n", "-- rm -r scratch/{dir}", "line 3 has no value for `dir`"),
+        ("n,dir\n1\n", "--shell 'ls {dir}'", "line 2 has no value for `dir`"),
+        ("n,dir\n1\n", "-- ./reads-variables", "line 2 has no value for `dir`"),
     ] {
         let table = Table::parse(text.as_bytes(), "-").expect(text);
         let flags = TestCli::parse_from(words(&format!("submit {flags}"))).spec;

@@ -1,0 +1,92 @@
+//! Rejects a command that would not receive the values that its author meant.
+
+use super::TableJobs;
+use crate::spec_args::{
+    placeholders::{self, has_placeholder, variable_name},
+    shell_text::LITERAL_BRACES,
+};
+
+impl TableJobs {
+    pub(super) fn check_references(&self) -> Result<(), String> {
+        // A table of JSON without rows has no columns to compare.
+        if self.table.columns.is_empty() {
+            return Ok(());
+        }
+        self.check_spelling()?;
+        self.check_shell_text()?;
+        self.check_labels()?;
+        self.check_short_rows()
+    }
+
+    fn check_spelling(&self) -> Result<(), String> {
+        let columns = &self.table.columns;
+        let texts = self.filled_texts().chain(self.shell_text());
+        for name in texts.flat_map(|text| placeholders::unknown_names(text, columns)) {
+            let suggestion = placeholders::suggestion(name, columns);
+            if !suggestion.is_empty() {
+                return Err(format!("`{{{name}}}` names no column{suggestion} {LITERAL_BRACES}"));
+            }
+        }
+        Ok(())
+    }
+
+    fn check_shell_text(&self) -> Result<(), String> {
+        let Some(text) = self.shell_text() else { return Ok(()) };
+        let spec = &self.template.spec;
+
+        // The placeholders of `--shell` have been replaced.
+        let is_literal = |column: &&String| spec.shell.is_none() && placeholders::has_unescaped(text, column);
+        if let Some(column) = self.table.columns.iter().find(is_literal) {
+            let variable = variable_name(column);
+            return Err(format!(
+                "`{{{column}}}` is not replaced in the text of `sh -c`; use --shell, or \"${variable}\". {LITERAL_BRACES}"
+            ));
+        }
+
+        let mut known: Vec<String> = self.table.columns.iter().map(|column| variable_name(column)).collect();
+        known.extend(spec.env.iter().flatten().map(|(name, _)| name.clone()));
+        match placeholders::required_variables(text).find(|variable| known.iter().all(|known| known != variable)) {
+            Some(variable) => Err(format!(
+                "no column sets the variable `{variable}`, so write `${{{variable}:-}}` if it is optional{}",
+                placeholders::suggestion(variable, &known)
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn check_labels(&self) -> Result<(), String> {
+        let spec = &self.template.spec;
+        let names = spec.groups.iter().chain(&spec.queue).chain(&spec.tenant).map(|name| &**name);
+        let mut labels = names.chain(spec.limits.iter().map(|limit| &**limit));
+        match labels.find(|label| has_placeholder(label, &self.table.columns)) {
+            Some(label) => Err(format!(
+                "all rows would share the name `{label}`, because a group, queue, tenant or limit takes no \
+                 placeholders; submit a list with --file to vary them"
+            )),
+            None => Ok(()),
+        }
+    }
+
+    /// A command that names no column reads the variables itself, so it can use any of them.
+    fn check_short_rows(&self) -> Result<(), String> {
+        let columns = &self.table.columns;
+        let named: Vec<bool> = columns.iter().map(|column| self.names_column(column)).collect();
+        let uses_all = !named.contains(&true);
+
+        for row in &self.table.rows {
+            if let Some(column) = row.omitted.iter().find(|column| uses_all || named[**column]) {
+                return Err(format!(
+                    "line {} has no value for `{}`; for an empty value, end the row with its delimiters",
+                    row.line, columns[*column]
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn names_column(&self, column: &String) -> bool {
+        let variable = variable_name(column);
+        let mut texts = self.filled_texts().chain(self.shell_text());
+        texts.any(|text| has_placeholder(text, std::slice::from_ref(column)) || placeholders::has_word(text, &variable))
+    }
+}
