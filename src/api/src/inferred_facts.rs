@@ -1,4 +1,4 @@
-//! Infers the facts of an attempt that older workers and older stored attempts do not state.
+//! Infers the facts of an attempt that a custom worker's report or an old stored attempt does not state.
 //!
 //! Releases before feature level 11 encode these facts in zero measurements and in the text of the error. This module
 //! is the only code that interprets those forms. A fact that the worker states always wins.

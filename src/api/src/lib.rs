@@ -23,7 +23,7 @@
 //! - `json` decodes and validates JSON.
 //! - `openapi`, which only tests compile, generates `openapi.json` from the table and the doc comments.
 //! - `long_commands` has a warning that both the node and the CLI give.
-//! - `inferred_facts` interprets the reports of older workers.
+//! - `inferred_facts` completes the reports and stored attempts that omit a fact.
 
 #[doc(hidden)]
 pub mod endpoints;
@@ -83,8 +83,6 @@ pub use messages::cluster_status::{
 };
 pub use messages::demand::{DemandAnswer, DemandView};
 pub use messages::failures::{FailureGroupView, FailureSelector, FailureVariant, FailuresResponse};
-#[doc(hidden)]
-pub use messages::full;
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
     ReplacedMember, StartBatchRequest, StartBatchResponse,
@@ -182,5 +180,3 @@ pub use spec::redact::{hidden, hide_values};
 pub use spec::resources::{Amount, NamedResources, ResourceAmounts, to_amounts, to_requests};
 pub use spec::run_as::run_as;
 pub use spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil};
-#[doc(hidden)]
-pub use {JobParts as JobDetails, ScheduleRequest as ScheduleSpec, Spec as JobSpec, SubmitRequest as JobBatch};

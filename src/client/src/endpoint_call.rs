@@ -84,11 +84,6 @@ impl<E: Endpoint> EndpointCall<'_, E> {
     where
         E::Body: Serialize,
     {
-        self.extended_body(body)
-    }
-
-    /// Sets a body that adds fields to the endpoint's released type.
-    pub fn extended_body(self, body: &impl Serialize) -> Self {
         match serde_json::to_vec(body) {
             Ok(json) => self.encoded_body(json),
             Err(error) => {

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{JobRecord, JobState, JobStatus, LogDoc, MaybeKnown, PolicyResponse, StatusName, TakenView, TokenView};
+use crate::{JobRecord, JobState, JobStatus, LogDoc, MaybeKnown, StatusName, TakenView, TokenView};
 
 /// A body of bytes, of the type `application/octet-stream`.
 #[derive(Clone, Copy, Debug)]
@@ -46,21 +46,6 @@ pub struct TokenRecord {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub purpose: Option<String>,
 }
-
-/// The policy, including the settings that older nodes lack.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct FullPolicy<P = PolicyResponse> {
-    #[serde(flatten)]
-    pub common: P,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub limit_delay_max_ms: Option<u64>,
-}
-
-#[cfg(test)]
-schema::same_as!(FullPolicy<PolicyResponse>, PolicyResponse);
-
-#[cfg(test)]
-schema::same_as!(FullPolicy<crate::PolicyView>, crate::PolicyView);
 
 /// The part of a worker to pause or resume.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

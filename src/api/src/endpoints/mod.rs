@@ -192,7 +192,6 @@ mod tests {
         assert_eq!(PauseWorker("a/b?c#%é-._~".to_owned()).path(), "/v1/workers/a%2Fb%3Fc%23%25%C3%A9-._~/pause");
     }
 
-    /// Older nodes reject a parameter that they do not know, even if it has the default value.
     #[test]
     fn query_omits_parameters_that_are_not_set() {
         assert_eq!(ListQueues.path_and_query(&()), "/v1/queues");

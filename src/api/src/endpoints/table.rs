@@ -321,10 +321,10 @@ endpoints! {
         SetLimit(String) = Put "/limits/{name}", OperateAll, body: api::EditLimitRequest => api::LimitGroupView;
 
         /// Returns the cluster policy.
-        ShowPolicy = Get "/policy", ReadCluster => bodies::FullPolicy<api::PolicyView>;
+        ShowPolicy = Get "/policy", ReadCluster => api::PolicyView;
 
         /// Changes the cluster policy.
-        SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => bodies::FullPolicy;
+        SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => api::PolicyResponse;
 
         /// Returns totals, rates and learned resource usage.
         ShowStats = Get "/stats", ReadCluster => api::StatsResponse;

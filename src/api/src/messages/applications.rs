@@ -29,8 +29,6 @@ pub struct DeployRequest {
     pub limits: BTreeMap<Arc<str>, DeclaredLimitSpec>,
     /// The settings of queues by name, without `paused` and `for_ms`. They require the role `admin`, and `prune` never
     /// removes them.
-    ///
-    /// Requires feature level 14.
     #[serde(deserialize_with = "object::or_absent", skip_serializing_if = "BTreeMap::is_empty")]
     pub queues: BTreeMap<Arc<str>, PauseRequest>,
     /// Removes what the application declared before and no longer declares.

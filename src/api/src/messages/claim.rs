@@ -72,7 +72,7 @@ pub struct ClaimRequest {
     /// Starts the jobs immediately.
     #[serde(default, deserialize_with = "object::or_absent")]
     pub start: bool,
-    /// Starts the jobs that could be rerun after a loss, and reserves the others. Requires the capability `offers`.
+    /// Starts the jobs that could be rerun after a loss, and reserves the others.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub start_rerunnable: bool,
@@ -97,8 +97,7 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub step_outcomes: bool,
-    /// One stable ID for each GPU in `named_resources`, in the same order. Each grant then names its GPUs. Requires the
-    /// capability `devices`, as does `gpu_jobs_only`.
+    /// One stable ID for each GPU in `named_resources`, in the same order. Each grant then names its GPUs.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
     pub gpu_ids: Vec<Arc<str>>,
     /// Claims only jobs that request a GPU.
@@ -121,7 +120,7 @@ pub struct WorkerRef {
     #[serde(default, deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(range(max = u32::MAX)))]
     pub pid: u32,
-    /// A random number per process, with which its leases can be evicted together. Requires the capability `instances`.
+    /// A random number per process, with which its leases can be evicted together.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub instance: Option<u64>,
 }

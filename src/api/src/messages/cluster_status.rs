@@ -193,8 +193,6 @@ pub struct TlsView {
     /// When each certificate expires, in milliseconds since 1970: api, api-ca, peer, peer-ca.
     pub certificates_end_at: BTreeMap<String, u64>,
     /// The certificates that should be renewed now.
-    ///
-    /// `None` for older nodes, which leave this decision to the client.
     #[cfg_attr(test, schemars(with = "Vec<String>", transform = schema::optional))]
     pub certificates_end_soon: Option<Vec<String>>,
     /// The host name that clients use for this node, if the certificate is not valid for that name.

@@ -415,14 +415,10 @@ pub struct PauseRequest {
     #[cfg_attr(test, schemars(range(min = 1, max = limits::DELAY_MS_MAX)))]
     pub for_ms: Option<u64>,
     /// Whether the queue's tenants take turns within each priority. Cannot be set for `*`.
-    ///
-    /// Requires feature level 11.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fair: Option<bool>,
     /// How long after finishing the queue's jobs are deleted, or `never`. Null returns to the cluster's policy. This
     /// field and the next two cannot be set for `*`.
-    ///
-    /// They require feature level 13.
     #[serde(default, deserialize_with = "given", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub delete_after_ms: Option<Option<DeleteAfter>>,

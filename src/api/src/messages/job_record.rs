@@ -14,7 +14,7 @@ use super::{
 };
 #[cfg(test)]
 use crate::openapi::schema;
-use crate::{Body, Cores, Depends, JobState, Priority, inferred_facts};
+use crate::{Body, Cores, Depends, JobState, Priority};
 
 filterable! {
     /// One step of a job.
@@ -223,11 +223,6 @@ impl JobRecord {
 }
 
 impl AttemptRecord {
-    /// Returns the signal that terminated the process, even if an older node omitted the field `signal`.
-    pub fn terminating_signal(&self) -> Option<i32> {
-        self.signal.or_else(|| inferred_facts::signal(self.fail_reason.as_deref(), self.error.as_deref()))
-    }
-
     /// Returns false for the attempt of an op after a failed op, which only copies the failure.
     pub fn has_run(&self) -> bool {
         self.fail_reason.as_deref() != Some(PRECEDING_OP)

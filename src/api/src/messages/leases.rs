@@ -118,8 +118,7 @@ pub struct LeaseItem {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
     pub error: Option<Box<str>>,
-    /// For a failure: one line that names the cause, which lists show and group by. Longer text is truncated. Requires
-    /// the capability `summaries`.
+    /// For a failure: one line that names the cause, which lists show and group by. Longer text is truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     #[cfg_attr(test, schemars(length(max = limits::SUMMARY_BYTES_MAX), transform = schema::truncated))]
     pub summary: Option<Box<str>>,
@@ -169,10 +168,10 @@ pub struct LeaseItem {
     /// With a release or a failure: also delays the other jobs of a limit group.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
     pub delay_limit: Option<DelayLimit>,
-    /// For release. Requires the capability `release_causes`.
+    /// For release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<ReleaseCause>,
-    /// For record and suspend, which require the capability `steps`.
+    /// For record and suspend.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
     pub steps: Vec<StepSpec>,
@@ -180,8 +179,7 @@ pub struct LeaseItem {
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
     pub failed_steps: Vec<Arc<str>>,
-    /// For record and suspend: the version of the steps that the worker has. Requires the capability `step_outcomes`,
-    /// as do the following fields.
+    /// For record and suspend: the version of the steps that the worker has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<String>,
     /// For record: replaces the list of running steps.

@@ -41,7 +41,7 @@ pub struct LogItem {
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     #[cfg_attr(test, schemars(length(max = limits::LOG_LINE_BYTES_MAX), transform = schema::truncated))]
     pub text: Option<Box<str>>,
-    /// Any JSON value of at most 64 KiB, including null. Requires the capability `streams`.
+    /// Any JSON value of at most 64 KiB, including null.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "present")]
     pub value: Option<Box<RawValue>>,
     /// The step that emitted the value.

@@ -29,7 +29,6 @@ pub mod cluster_status;
 pub mod demand;
 pub mod failures;
 pub mod field_type;
-pub mod full;
 pub mod groups;
 pub mod health;
 pub mod job;

@@ -54,8 +54,7 @@ pub struct ScheduleRequest {
     /// Rejects the request with `conflict` if the schedule exists.
     #[serde(deserialize_with = "object::or_absent")]
     pub if_absent: bool,
-    /// Rejects the request with `conflict` and the cause `deployed` if a deploy owns or has removed the schedule. Requires
-    /// the capability `declarations`.
+    /// Rejects the request with `conflict` and the cause `deployed` if a deploy owns or has removed the schedule.
     #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub unless_deployed: bool,

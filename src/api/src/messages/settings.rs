@@ -106,6 +106,7 @@ pub struct PolicyView {
     pub pool_timeout_ms: u64,
     #[serde(default)]
     pub on_failure_run: Option<Arc<str>>,
+    pub limit_delay_max_ms: u64,
 }
 
 #[cfg(test)]
@@ -121,6 +122,7 @@ impl PolicyView {
             bury_impossible: settings.bury_impossible,
             pool_timeout_ms: state.pool_timeout_ms(),
             on_failure_run: state.failure_command().cloned(),
+            limit_delay_max_ms: settings.longest_limit_delay_ms(),
         }
     }
 }
@@ -164,7 +166,7 @@ pub struct WorkerRequest {
     /// One stable ID for each GPU in `named_resources`, in the same order.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub gpu_ids: Vec<Arc<str>>,
-    /// The `queues` of the worker's claims. Requires the capability `declarations`, as does `kinds`.
+    /// The `queues` of the worker's claims.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<Vec<schema::QueueName>>", length(max = 1_000)))]
     pub queues: Option<Vec<Arc<str>>>,

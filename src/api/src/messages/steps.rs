@@ -35,7 +35,7 @@ pub struct StepSpec {
     /// For `run`: any JSON value of at most 2 MiB.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub result: Option<Box<RawValue>>,
-    /// The final error, instead of a result. For a wait, it requires the capability `step_outcomes`. Longer text is
+    /// The final error, instead of a result. Longer text is
     /// truncated.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "lossy_text::deserialize")]
     #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
@@ -59,8 +59,7 @@ pub struct StepSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub timeout_ms: Option<u64>,
-    /// Gives up on the step, even if it has an outcome. Requires the capability `step_outcomes`, as do the following
-    /// fields.
+    /// Gives up on the step, even if it has an outcome.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub abandoned: bool,
     /// For a `children` step that fails or is abandoned: the number of its jobs.

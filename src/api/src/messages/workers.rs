@@ -142,7 +142,7 @@ pub struct EvictRequest {
     #[serde(deserialize_with = "object::or_absent")]
     pub force: bool,
     /// Expires only the leases that were claimed with this `instance`, even without `force`, and leaves the
-    /// registration. Requires the capability `instances`.
+    /// registration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub instance: Option<u64>,
 }

@@ -75,7 +75,7 @@ pub async fn pause(cluster: &Backend, tube: &str, length: Duration) -> BackendRe
 
 /// Raises the cluster's job limit to the maximum to match beanstalkd, unless an operator has changed the limit.
 pub async fn raise_job_limit(cluster: &Backend) -> BackendResult<()> {
-    if cluster.request(ShowPolicy).send().await?.common.live_jobs_max == LIVE_JOBS_DEFAULT {
+    if cluster.request(ShowPolicy).send().await?.live_jobs_max == LIVE_JOBS_DEFAULT {
         let request = PolicyRequest { live_jobs_max: Some(LIVE_JOBS_MAX), ..PolicyRequest::default() };
         cluster.request(SetPolicy).body(&request).send_raw().await?;
     }

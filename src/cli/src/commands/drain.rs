@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use raftq_api::{
-    DrainRequest, DrainView, JobState, JobStatus,
+    DrainRequest, DrainView, JobState, JobStatus, StatsResponse,
     endpoints::{SetDrain, ShowDrain, ShowStats},
-    full::StatsResponse,
 };
 use serde_json::json;
 use tokio::time::Instant;

@@ -1,10 +1,6 @@
 //! `raftq logs`: prints all or part of a job's output.
 
-use raftq_api::{
-    ErrorBody,
-    endpoints::SelectPurpose,
-    full::{Field, OpRecord},
-};
+use raftq_api::{ErrorBody, Field, OpRecord, endpoints::SelectPurpose};
 use raftq_types::error_code::ErrorCode;
 use regex::bytes::{Regex, RegexBuilder};
 

@@ -2,9 +2,8 @@
 //! batch. Several jobs are rerun in one log entry, and keep the dependencies among them.
 
 use raftq_api::{
-    ErrorBody, JobId, RerunResult,
+    BulkAnswer, ErrorBody, JobId, RerunJobsRequest, RerunResult,
     endpoints::{RerunJobs, SelectPurpose},
-    full::{BulkAnswer, RerunJobsRequest},
 };
 use raftq_types::limits::JOBS_PER_REQUEST_MAX;
 use serde_json::json;

@@ -1,6 +1,6 @@
 //! `raftq result`: prints the result of one job.
 
-use raftq_api::full::Field;
+use raftq_api::Field;
 use serde_json::Value;
 
 use crate::{

@@ -1,11 +1,10 @@
 //! `raftq results` and `raftq inputs`: print the results of selected jobs, or of the jobs that a job depends on.
 
 use raftq_api::{
-    JobId, JobState, JobStatus, MaybeKnown, ResultRecord,
+    Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord,
     endpoints::{
         JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery, SelectPurpose,
     },
-    full::Field,
     json::big_numbers,
 };
 use raftq_types::error_code::ErrorCode;

@@ -1,9 +1,8 @@
 //! `raftq signal`: sends a signal to a workflow.
 
 use raftq_api::{
-    JobId, JobState, MaybeKnown, SignalRequest, UniqueSignalRequest, WaitCause,
+    Field, JobAnswer, JobId, JobState, MaybeKnown, SignalRequest, UniqueSignalRequest, UniqueSignalResponse, WaitCause,
     endpoints::{SendSignal, SignalByKey},
-    full::{Field, JobAnswer, UniqueSignalResponse},
     spec::exec_args::format_command_line,
 };
 use raftq_types::job::{Status, is_command};

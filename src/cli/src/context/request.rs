@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    JobId,
+    Field, JobId,
     endpoints::{Endpoint, JobListQuery, JobListResponse, JobQuery, ListJobs, Method, ShowJob},
-    full::Field,
     json::big_numbers,
 };
 use raftq_client::{Call, EndpointCall};
@@ -65,11 +64,6 @@ impl<'a, E: Endpoint> Request<'a, E> {
     where
         E::Body: Serialize,
     {
-        self.extended_body(body)
-    }
-
-    /// Sets a body that adds fields to the endpoint's released type.
-    pub fn extended_body(self, body: &impl Serialize) -> Self {
         let json = serde_json::to_string(body).expect("requests are plain structures");
         self.map_call(|call| call.encoded_body(big_numbers::restore_numbers(json)))
     }

@@ -12,9 +12,8 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream};
 use raftq_api::{
-    BulkRefusal, BulkRequest, ErrorBody, JobId, JobStatus,
+    BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, JobId, JobRecord, JobStatus, NamedAnswer,
     endpoints::{ChangeJobs, SkippedJobs},
-    full::{BulkAnswer, BulkResult, JobRecord, NamedAnswer},
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

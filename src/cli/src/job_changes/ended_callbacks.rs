@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt};
-use raftq_api::{JobStatus, endpoints::JobListQuery, full::Field};
+use raftq_api::{Field, JobStatus, endpoints::JobListQuery};
 use raftq_types::fail_reason::DEPENDENCY;
 
 use crate::{

@@ -1,9 +1,8 @@
 //! Warns of the failed workflows for which a cancel or a retry does less than a user would expect.
 
 use raftq_api::{
-    JobState, JobStatus, WorkflowSummary,
+    Field, JobRecord, JobState, JobStatus, WorkflowSummary,
     endpoints::{JobListQuery, SummarizeSteps},
-    full::{Field, JobRecord},
 };
 
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs, requests::pagination::PAGE_MAX};

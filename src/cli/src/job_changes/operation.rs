@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobStatus, RetryRequest,
+    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobRecord, JobStatus, RetryRequest,
     endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob},
-    full::JobRecord,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};

@@ -3,9 +3,8 @@
 use std::collections::{BTreeSet, HashMap};
 
 use raftq_api::{
-    ErrorBody, JobId, JobState, JobStatus,
+    BulkAnswer, BulkResult, ErrorBody, Field, JobId, JobRecord, JobState, JobStatus,
     endpoints::{JobListQuery, SkippedJobs},
-    full::{BulkAnswer, BulkResult, Field, JobRecord},
 };
 use raftq_types::{
     error_code::ErrorCode,

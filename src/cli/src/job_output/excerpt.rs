@@ -1,6 +1,6 @@
 //! Prints the start and the end of the output, which every release stores with the job.
 
-use raftq_api::{JobId, endpoints::ShowOutput, full::Field};
+use raftq_api::{Field, JobId, endpoints::ShowOutput};
 
 use crate::{
     context::CliContext,

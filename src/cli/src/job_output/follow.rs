@@ -13,9 +13,8 @@ use std::{
 };
 
 use raftq_api::{
-    JobId, LogDoc, Written,
+    AttemptRecord, JobId, LogDoc, Written,
     endpoints::{OutputQuery, OutputResponse, ShowOutput},
-    full::AttemptRecord,
 };
 use raftq_types::error_code::ErrorCode;
 

@@ -1,9 +1,8 @@
 //! Stands in for the output of an application job, which runs inside a worker and has no streams of its own.
 
 use raftq_api::{
-    JobId, LogDoc,
+    AttemptRecord, JobId, LogDoc, OpRecord,
     endpoints::{LogQuery, ShowLog},
-    full::{AttemptRecord, OpRecord},
 };
 use raftq_types::job::is_command;
 

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 
 use futures::future::join_all;
-use raftq_api::{endpoints::SelectPurpose, full::Field};
+use raftq_api::{Field, endpoints::SelectPurpose};
 use raftq_types::job::is_command;
 
 use super::{

@@ -1,6 +1,6 @@
 //! The terminal views of failure groups, for `raftq failures` and `raftq status`.
 
-use raftq_api::{JobState, MaybeKnown, full::FailureGroupView, spec::exec_args::format_command_line};
+use raftq_api::{FailureGroupView, JobState, MaybeKnown, spec::exec_args::format_command_line};
 
 use crate::{
     output::{

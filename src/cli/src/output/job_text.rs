@@ -1,10 +1,6 @@
 //! Identifies jobs for people, and formats the JSON that users attach to them.
 
-use raftq_api::{
-    full::{Field, JobRecord, OpRecord},
-    json::big_numbers,
-    spec::exec_args::format_command_line,
-};
+use raftq_api::{Field, JobRecord, OpRecord, json::big_numbers, spec::exec_args::format_command_line};
 use serde_json::{Value, json};
 use unicode_width::UnicodeWidthStr;
 

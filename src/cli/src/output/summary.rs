@@ -1,6 +1,6 @@
 //! Summarizes a change to many jobs in one sentence, for a terminal.
 
-use raftq_api::full::BulkAnswer;
+use raftq_api::BulkAnswer;
 
 use super::format::pluralize;
 

@@ -9,9 +9,8 @@ use clap_complete::{
     env::Shells,
 };
 use raftq_api::{
-    ScheduleDueView, ScheduleListResponse,
+    Field, ScheduleDueView, ScheduleListResponse,
     endpoints::{JobListQuery, ListQueues, ListSchedules, ListWorkers},
-    full::Field,
 };
 
 use crate::{

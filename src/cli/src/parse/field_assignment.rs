@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use raftq_api::{JobSpec, decode, json::big_numbers};
+use raftq_api::{Spec, decode, json::big_numbers};
 use serde_json::{Value, json, value::RawValue};
 
 /// Returns the first interpretation that the field accepts. If none fits, the cluster gets the value and reports the
@@ -44,7 +44,7 @@ fn stringify_values(text: &str) -> Option<Value> {
 
 fn field_accepts(field: &str, value: &Value) -> bool {
     let spec = field.rsplit('.').fold(value.clone(), |inside, name| json!({ name: inside }));
-    decode::<JobSpec>(big_numbers::restore_numbers(spec.to_string()).as_bytes()).is_ok()
+    decode::<Spec>(big_numbers::restore_numbers(spec.to_string()).as_bytes()).is_ok()
 }
 
 #[cfg(test)]

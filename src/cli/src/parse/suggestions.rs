@@ -6,7 +6,7 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftq_api::{full::Field, spec::exec_args::format_command_line};
+use raftq_api::{Field, spec::exec_args::format_command_line};
 
 use super::removed;
 use crate::Cli;

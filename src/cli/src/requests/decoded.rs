@@ -52,7 +52,7 @@ pub fn sample<T: DeserializeOwned>(response: Value) -> Decoded<T> {
 
 #[cfg(test)]
 mod tests {
-    use raftq_api::full::JobRecord;
+    use raftq_api::JobRecord;
     use serde_json::json;
 
     use super::*;

@@ -1,8 +1,8 @@
 //! Reads failure groups and their example jobs.
 
 use raftq_api::{
+    FailureGroupView, FailuresResponse, Field,
     endpoints::{FailuresQuery, JobListQuery, ListFailures},
-    full::{FailureGroupView, FailuresResponse, Field},
 };
 
 use super::{decoded::Decoded, job_json::JobJson};

@@ -1,9 +1,7 @@
 //! A job as the API returns it, with the facts that commands derive from its fields.
 
 use raftq_api::{
-    JobState, JobStatus, WaitCause,
-    full::{AttemptRecord, BlockerRecord, JobRecord, OpRecord},
-    last_line,
+    AttemptRecord, BlockerRecord, JobRecord, JobState, JobStatus, OpRecord, WaitCause, last_line,
     spec::exec_args::output_files,
 };
 
@@ -57,7 +55,7 @@ impl JobJson {
         let attempt = self.last_attempt().filter(|attempt| attempt.exit_code.is_none())?;
         // A stored attempt can lack the signal of a command that was killed for using too much memory.
         let killed = (attempt.fail_reason.as_deref() == Some("ram")).then_some(SIGKILL);
-        u8::try_from(attempt.terminating_signal().or(killed)?).ok()
+        u8::try_from(attempt.signal.or(killed)?).ok()
     }
 
     /// Returns the worker's description of the last failure: why the command did not start, or why its result is

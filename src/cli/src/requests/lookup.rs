@@ -4,12 +4,11 @@
 //! resulting exit codes, so such a name is a warning unless the command has `--strict`.
 
 use raftq_api::{
-    ErrorBody, closest,
+    ErrorBody, Field, JobRecord, closest,
     endpoints::{
         GroupListQuery, JobListQuery, LimitListQuery, ListGroups, ListLimits, ListQueues, ListSchedules, ListWorkers,
         ShowGroup, ShowLimit, ShowPool,
     },
-    full::{Field, JobRecord},
 };
 use raftq_types::error_code::ErrorCode;
 

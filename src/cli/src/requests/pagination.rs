@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use futures::{Stream, future::join_all, stream};
 use raftq_api::{
-    BulkRequest,
+    BulkAnswer, BulkRequest,
     endpoints::{ChangeJobs, Endpoint, JobListQuery},
-    full::BulkAnswer,
 };
 use raftq_client::ClientError;
 use serde::de::DeserializeOwned;

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
 use raftq_api::{
-    JobStatus,
+    Field, JobRecord, JobStatus,
     endpoints::{JobListQuery, SelectJobs, SelectPurpose, SelectQuery, SkippedJobs},
-    full::{Field, JobRecord},
 };
 
 use super::{pagination::PAGE_MAX, skipped_jobs};

@@ -2,10 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftq_api::{
-    GroupCountsView, GroupView, JobState, JobStatus, MaybeKnown, QueueView,
-    full::{JobRecord, StatsResponse},
-};
+use raftq_api::{GroupCountsView, GroupView, JobRecord, JobState, JobStatus, MaybeKnown, QueueView, StatsResponse};
 
 /// The order of counts in a summary. Failures come first, so that truncation cannot hide them.
 pub const FAILURES_FIRST: [JobState; 8] = [

@@ -16,7 +16,7 @@ pub mod warnings;
 use std::collections::BTreeMap;
 
 use clap::Args;
-use raftq_api::{Amount, Body, JobSpec, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
+use raftq_api::{Amount, Body, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
 use raftq_common::clock::Clock;
 use raftq_types::{
     job::{KIND_SLEEP, is_command},
@@ -82,7 +82,7 @@ pub fn flags() -> Vec<clap::Id> {
 
 impl SpecArgs {
     /// The spec of a job with one op. Commands run in the directory of the submission, unless `--cwd` names another.
-    pub fn into_spec(self) -> Result<JobSpec, CliError> {
+    pub fn into_spec(self) -> Result<Spec, CliError> {
         if let Some(RowRequest { flag, template, .. }) = self.job.row_requests().first() {
             return Err(CliError::usage(format!("cannot use `{flag} {template}`: a placeholder requires --table")));
         }
@@ -90,12 +90,12 @@ impl SpecArgs {
     }
 
     /// Returns what all rows of a table share, and the requests that differ between them.
-    pub fn into_table_spec(self) -> Result<(JobSpec, Vec<RowRequest>), CliError> {
+    pub fn into_table_spec(self) -> Result<(Spec, Vec<RowRequest>), CliError> {
         let requests = self.job.row_requests();
         Ok((self.into_shared_spec()?, requests))
     }
 
-    fn into_shared_spec(self) -> Result<JobSpec, CliError> {
+    fn into_shared_spec(self) -> Result<Spec, CliError> {
         self.job.check_deadline()?;
 
         let (work, directory) = self.build_work()?;

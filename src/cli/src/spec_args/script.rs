@@ -10,11 +10,7 @@ use std::{
     time::UNIX_EPOCH,
 };
 
-use raftq_api::{
-    JobStatus,
-    endpoints::JobListQuery,
-    full::{Field, JobRecord, OpRecord},
-};
+use raftq_api::{Field, JobRecord, JobStatus, OpRecord, endpoints::JobListQuery};
 use serde_json::json;
 
 use crate::context::CliContext;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftq_api::{JobSpec, Spec, command_key};
+use raftq_api::{Spec, command_key};
 
 /// The variable that tells a job of an array or a table its index.
 pub const INDEX_VARIABLE: &str = "RAFTQ_INDEX";
@@ -17,12 +17,12 @@ pub struct SpecTemplate {
 }
 
 impl SpecTemplate {
-    pub fn new(mut spec: JobSpec, key_directory: Option<String>) -> Self {
+    pub fn new(mut spec: Spec, key_directory: Option<String>) -> Self {
         Self { environment: spec.environment.take(), key_directory, spec }
     }
 
     /// Returns the template for jobs that always belong to a group. A generated name starts with `prefix`.
-    pub fn grouped(mut spec: JobSpec, prefix: &str) -> Self {
+    pub fn grouped(mut spec: Spec, prefix: &str) -> Self {
         if spec.groups.is_empty() {
             // A resubmission with `--once` must use the group of the jobs that already exist.
             let from_key = spec.unique.as_deref().and_then(|key| key.get(key.len().checked_sub(8)?..));

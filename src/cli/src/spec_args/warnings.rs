@@ -7,9 +7,8 @@ use std::{
 };
 
 use raftq_api::{
-    Depends, FinalStatuses, JobRef, JobStatus, LimitListResponse,
+    Depends, Field, FinalStatuses, JobRef, JobStatus, LimitListResponse,
     endpoints::{JobListQuery, LimitListQuery, ListLimits},
-    full::Field,
     near,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };

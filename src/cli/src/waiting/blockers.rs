@@ -7,9 +7,8 @@ use std::{
 };
 
 use raftq_api::{
-    JobId, JobState, JobStatus, WaitCause,
+    Field, JobId, JobState, JobStatus, WaitCause, WhyResponse,
     endpoints::{JobListQuery, WhyJob},
-    full::{Field, WhyResponse},
 };
 
 use super::{outcome::is_for_people, suspended};

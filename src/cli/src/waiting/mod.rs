@@ -18,9 +18,8 @@ use std::{
 use futures::future::LocalBoxFuture;
 use indicatif::ProgressBar;
 use raftq_api::{
-    JobId, JobStatus, LogDoc,
+    Field, JobId, JobStatus, LogDoc,
     endpoints::{JobListQuery, WaitJob, WaitQuery, WhyJob},
-    full::Field,
 };
 use serde::Deserialize;
 use serde_json::json;

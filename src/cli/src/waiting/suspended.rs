@@ -1,9 +1,6 @@
 //! Reports the waits of suspended workflows, which can last for days or need a person to act.
 
-use raftq_api::{
-    WaitCause, WaitReasonView,
-    full::{RootCauseView, WhyResponse},
-};
+use raftq_api::{RootCauseView, WaitCause, WaitReasonView, WhyResponse};
 
 use crate::{output::waits, parse::units};
 

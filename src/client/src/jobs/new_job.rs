@@ -5,9 +5,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raftq_api::{
-    Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, JobSpec, OnConflict, OnFailure, Priority, Rate, Spec,
-};
+use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, OnFailure, Priority, Rate, Spec};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{
     Map, Number, Value,
@@ -315,7 +313,7 @@ impl<Target> NewJob<Target> {
         (NewJob { draft: self.draft, target }, self.target)
     }
 
-    pub(super) fn into_spec(self) -> Result<JobSpec, ClientError> {
+    pub(super) fn into_spec(self) -> Result<Spec, ClientError> {
         let Draft { mut spec, meta, error, .. } = *self.draft;
         if let Some(error) = error {
             return Err(error);

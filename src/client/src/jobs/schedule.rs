@@ -76,7 +76,7 @@ impl Client {
             return Err(ClientError::Usage(message.into()));
         }
         let request = ScheduleRequest { spec: Some(Box::new(schedule.job.into_spec()?)), ..schedule.request };
-        self.endpoint(AddSchedule(name.to_owned())).extended_body(&request).execute().await
+        self.endpoint(AddSchedule(name.to_owned())).body(&request).execute().await
     }
 
     /// Lists the schedules.

@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use futures::future::BoxFuture;
 use raftq_api::{
-    JobId, JobState, MaybeKnown, SubmitOutcome, UniqueSignalRequest, endpoints::SignalByKey, full::UniqueSignalResponse,
+    JobId, JobState, MaybeKnown, SubmitOutcome, UniqueSignalRequest, UniqueSignalResponse, endpoints::SignalByKey,
 };
 use serde::Serialize;
 

@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftq_api::{JobBatch, JobId, LimitDifference, SubmitOutcome, endpoints::SubmitJobs};
+use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
 use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{
@@ -115,7 +115,7 @@ impl Client {
             None => job,
         });
         let jobs = jobs.map(|job| self.finalize(job).into_spec()).collect::<Result<_, _>>()?;
-        let request = JobBatch { jobs, atomic: batch.atomic, once: batch.once, ..JobBatch::default() };
+        let request = SubmitRequest { jobs, atomic: batch.atomic, once: batch.once, ..SubmitRequest::default() };
         let results = self.submit_separately(&request, batch.key).await?;
 
         // In an atomic batch, report the error that caused the other jobs to be aborted.
@@ -159,13 +159,13 @@ impl Client {
             return batcher::send(&route, Bytes::from(item), None, self.deadline()).await;
         }
         let key = job.key();
-        let request = JobBatch { jobs: vec![job.into_spec()?], ..JobBatch::default() };
+        let request = SubmitRequest { jobs: vec![job.into_spec()?], ..SubmitRequest::default() };
         Box::pin(self.submit_separately(&request, key)).await?.swap_remove(0)
     }
 
     async fn submit_separately(
         &self,
-        request: &JobBatch,
+        request: &SubmitRequest,
         key: Option<Arc<str>>,
     ) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
         if let Some(inline) = self.inline() {
@@ -174,7 +174,7 @@ impl Client {
         }
 
         let mut call =
-            self.endpoint(SubmitJobs).extended_body(request).map_call(|call| call.sent_by_job(running_job::current()));
+            self.endpoint(SubmitJobs).body(request).map_call(|call| call.sent_by_job(running_job::current()));
         if let Some(key) = key {
             call = call.with_key(key);
         }

@@ -12,9 +12,8 @@ use std::{
 };
 
 use raftq_api::{
-    ErrorBody, JobId, JobStatus,
+    ErrorBody, Field, JobId, JobRecord, JobStatus,
     endpoints::{JobListQuery, JobListResponse, ListJobs},
-    full::{Field, JobRecord},
 };
 use raftq_types::error_code::ErrorCode;
 use tokio::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{ErrorBody, JobDetails, full::Field};
+use raftq_api::{ErrorBody, Field, JobParts};
 use raftq_core::rows::RowReader;
 use raftq_types::{
     access::{Role, Token},
@@ -43,12 +43,12 @@ impl ReadScope {
         self.token.reaches(queue)
     }
 
-    pub fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+    pub fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         self.hidden_reason(rows, parts).is_none()
     }
 
     /// Returns why the job is hidden, using the values of [`raftq_types::access::denial::Denial::reason`].
-    pub fn hidden_reason(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> Option<&'static str> {
+    pub fn hidden_reason(&self, rows: &dyn RowReader, parts: &mut JobParts) -> Option<&'static str> {
         if !self.includes_queue(&parts.job.shape.queue) {
             return Some("queue");
         }

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{JobDetails, WaitCause, full::Field, hide_values};
+use raftq_api::{Field, JobParts, WaitCause, hide_values};
 use raftq_core::{
     query::successors,
     rows::{RowReader, TypedRows, keys},
@@ -23,7 +23,7 @@ pub struct Redaction {
 
 impl Redaction {
     /// Reads the rows that these fields need, and redacts the data that this user cannot see.
-    pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobDetails, fields: &[Field]) {
+    pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field]) {
         read::load_fields(rows, parts, fields);
         parts.latest_continuation = successors::latest_continuation(rows, &parts.job);
         self.redact_blockers(rows, parts);
@@ -43,7 +43,7 @@ impl Redaction {
     }
 
     /// Hides the job's dependencies that the token cannot access.
-    pub fn redact_blockers(&self, rows: &dyn RowReader, parts: &mut JobDetails) {
+    pub fn redact_blockers(&self, rows: &dyn RowReader, parts: &mut JobParts) {
         let Some(scope) = &self.scope else { return };
         let mut hidden = BTreeSet::new();
         parts.blocked_by.retain(|blocker| {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    ClaimRequest, JobDetails, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission, full::Field,
+    ClaimRequest, Field, JobParts, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission,
 };
 use raftq_core::{State, rows::RowReader, testing::TestReplica};
 use raftq_types::{
@@ -29,7 +29,7 @@ impl TestQueue {
     }
 
     /// Reads a live or finished job as a handler would.
-    pub fn job(&self, id: JobId, fields: &[Field]) -> JobDetails {
+    pub fn job(&self, id: JobId, fields: &[Field]) -> JobParts {
         let ended = || read::read_finished_job(self.rows(), id);
         read::read_live_job(self.state(), id, fields).or_else(ended).expect("the job exists")
     }

@@ -10,10 +10,6 @@ use crate::{
     refusal::{FieldCause, Refusal},
 };
 
-/// The message for a job that is suspended after a panic.
-pub const SUSPENDED_MESSAGE: &str =
-    "raftq itself fails on it, and tries again later (docs/operations.md, `A request that raftq fails on`)";
-
 /// See [`ApplyUnits::panics`].
 pub const PANIC_TEST_QUEUE: &str = "panics";
 

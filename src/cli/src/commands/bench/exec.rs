@@ -11,9 +11,8 @@ use std::{
 use clap::Args;
 use futures::TryStreamExt;
 use raftq_api::{
-    JobStatus, PoolRequest, PoolView,
+    Field, JobStatus, PoolRequest, PoolView,
     endpoints::{JobListQuery, SetPool, ShowPool, SubmitJobs},
-    full::Field,
 };
 use raftq_common::os::shutdown_signals::TerminationSignals;
 use serde_json::{Value, json};

@@ -3,11 +3,7 @@
 use std::collections::HashSet;
 
 use futures::TryStreamExt;
-use raftq_api::{
-    BulkDo, BulkRequest, JobStatus,
-    endpoints::SubmitJobs,
-    full::{BulkAnswer, JobRecord},
-};
+use raftq_api::{BulkAnswer, BulkDo, BulkRequest, JobRecord, JobStatus, endpoints::SubmitJobs};
 use serde_json::Map;
 
 use super::args::LoadArgs;

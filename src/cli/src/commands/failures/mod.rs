@@ -2,7 +2,7 @@
 
 mod query;
 
-use raftq_api::{JobState, endpoints::FailuresQuery, full::FailureGroupView};
+use raftq_api::{FailureGroupView, JobState, endpoints::FailuresQuery};
 use serde_json::json;
 
 use crate::{

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use raftq_api::{
+    Field, JobRecord,
     endpoints::{FailuresQuery, JobListQuery},
-    full::{Field, JobRecord},
     statuses_meant,
 };
 

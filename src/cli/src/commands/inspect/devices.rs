@@ -1,6 +1,6 @@
 //! The GPUs in `raftq worker list`.
 
-use raftq_api::{GpuView, full::WorkerView};
+use raftq_api::{GpuView, WorkerView};
 
 use crate::output::format::{Cell, ColumnWidth, RenderContext, Style, pluralize, render_columns};
 

@@ -1,9 +1,8 @@
 //! `raftq why`: explains why a job is not running, and follows its dependencies to the root causes.
 
 use raftq_api::{
-    JobId, JobState, MaybeKnown, WaitCause,
+    JobId, JobState, MaybeKnown, WaitCause, WhyResponse,
     endpoints::{SelectPurpose, WhyJob},
-    full::WhyResponse,
 };
 
 use crate::{

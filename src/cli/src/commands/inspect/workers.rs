@@ -1,9 +1,8 @@
 //! `raftq worker list`: lists the workers with their state, capacity and current jobs.
 
 use raftq_api::{
-    JobStatus, PoolView, WorkerListResponse,
+    Field, JobRecord, JobStatus, PoolView, WorkerListResponse, WorkerView,
     endpoints::{JobListQuery, ListWorkers, ShowPool},
-    full::{Field, JobRecord, WorkerView},
 };
 
 use super::devices;

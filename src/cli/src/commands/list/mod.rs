@@ -8,9 +8,8 @@ mod sort;
 pub mod table;
 
 use raftq_api::{
-    ErrorBody, JobStatus,
+    ErrorBody, Field, JobRecord, JobStatus,
     endpoints::{JobListQuery, SelectPurpose},
-    full::{Field, JobRecord},
 };
 use raftq_client::ClientError;
 use tokio::time::Instant;

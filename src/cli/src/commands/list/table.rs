@@ -3,11 +3,7 @@
 use std::time::Duration;
 
 use futures::TryStreamExt;
-use raftq_api::{
-    JobState, JobStatus,
-    endpoints::JobListQuery,
-    full::{Field, JobRecord},
-};
+use raftq_api::{Field, JobRecord, JobState, JobStatus, endpoints::JobListQuery};
 
 use super::columns;
 use crate::{

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use clap::{Arg, builder::Resettable};
 use raftq_api::{
-    Depends, JobId, JobStatus, PoolView,
+    BulkAnswer, Depends, Field, JobId, JobStatus, PoolView,
     endpoints::{EditRequest, ShowCluster, ShowPool},
-    full::{BulkAnswer, Field},
     long_commands,
 };
 use raftq_types::{job::is_command, settings::Pool};

@@ -1,6 +1,6 @@
 //! `raftq retry`: runs jobs again under their IDs. It lifts a hold only if the job is specified by ID.
 
-use raftq_api::{JobId, JobState, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps, full::Field};
+use raftq_api::{Field, JobId, JobState, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps};
 
 use crate::{
     context::CliContext,

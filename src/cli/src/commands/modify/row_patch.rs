@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{JobId, endpoints::EditRequest, full::JobRecord};
+use raftq_api::{JobId, JobRecord, endpoints::EditRequest};
 use serde_json::{Map, Value};
 
 use crate::{

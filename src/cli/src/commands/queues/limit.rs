@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    EditLimitRequest, JobStatus, LimitGroupView, Rate,
+    EditLimitRequest, Field, JobStatus, LimitGroupView, Rate,
     endpoints::{JobListQuery, ListLimits, SetLimit, ShowLimit},
-    full::Field,
 };
 
 use crate::{

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    JobStatus, PauseRequest, QueueView,
+    Field, JobRecord, JobStatus, PauseRequest, QueueView,
     endpoints::{JobListQuery, ListQueues, SetQueue},
-    full::{Field, JobRecord},
 };
 
 use super::pause_worker;

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use raftq_api::{
-    JobStatus, WorkerListResponse,
+    JobStatus, WorkerListResponse, WorkerView,
     endpoints::{ListWorkers, PauseWorker, ResumeWorker, WorkerPauseRequest},
-    full::WorkerView,
 };
 
 use crate::{

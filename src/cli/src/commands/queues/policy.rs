@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 use raftq_api::{
     PolicyRequest, PolicyResponse, PolicyView,
-    endpoints::{FullPolicy, SetPolicy, ShowPolicy},
+    endpoints::{SetPolicy, ShowPolicy},
 };
 
 use crate::{
@@ -76,12 +76,11 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
     }
 
     let change = args.into_request();
-    let Decoded { mut raw, typed: FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms } } =
-        if change == PolicyRequest::default() {
-            context.request(ShowPolicy).send_as().await?
-        } else {
-            context.request(SetPolicy).body(&change).send_decoded().await.map_err(CliError::with_flag_names)?
-        };
+    let Decoded { mut raw, typed: PolicyResponse { policy, notice } } = if change == PolicyRequest::default() {
+        context.request(ShowPolicy).send_as().await?
+    } else {
+        context.request(SetPolicy).body(&change).send_decoded().await.map_err(CliError::with_flag_names)?
+    };
 
     // The notice goes to standard error, so that standard output contains only the policy.
     if let Some(notice) = notice {
@@ -94,14 +93,14 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
     }
 
     if context.output.is_terminal() {
-        context.output.details(&describe(&policy, limit_delay_max_ms))?;
+        context.output.details(&describe(&policy))?;
     } else {
         context.output.document(&raw)?;
     }
     Ok(ExitKind::Ok)
 }
 
-fn describe(policy: &PolicyView, limit_delay_max_ms: Option<u64>) -> Details {
+fn describe(policy: &PolicyView) -> Details {
     let age = |ms: Option<u64>| ms.map_or_else(|| "never".to_owned(), humanize::duration);
     let mut details = Details::default();
     details.add("Unfinished jobs", format!("at most {}", policy.live_jobs_max));
@@ -110,8 +109,6 @@ fn describe(policy: &PolicyView, limit_delay_max_ms: Option<u64>) -> Details {
     details.add("Oversized jobs", if policy.bury_impossible { "put on hold" } else { "keep waiting" });
     details.add("Pool timeout", humanize::duration(policy.pool_timeout_ms));
     details.add("On failure", policy.on_failure_run.as_deref().unwrap_or("no command"));
-    if let Some(ms) = limit_delay_max_ms {
-        details.add("Limit delays", format!("at most {}", humanize::duration(ms)));
-    }
+    details.add("Limit delays", format!("at most {}", humanize::duration(policy.limit_delay_max_ms)));
     details
 }

@@ -1,8 +1,8 @@
 //! `raftq schedule backfill`: submits a schedule's job for past times.
 
 use raftq_api::{
+    BackfillRequest,
     endpoints::{BackfillSchedule, ShowSchedule},
-    full::BackfillRequest,
 };
 use raftq_common::clock::Clock;
 use serde_json::json;

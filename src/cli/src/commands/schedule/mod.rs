@@ -7,9 +7,8 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 use raftq_api::{
-    ErrorBody, Missed, Overlap, ScheduleListResponse, ScheduleRequest, ScheduleSpec, TakenView,
+    ErrorBody, Missed, Overlap, ScheduleListResponse, ScheduleRequest, ScheduleView, TakenView,
     endpoints::{AddSchedule, ListSchedules, PauseSchedule, RemoveSchedule, ResumeSchedule, RunSchedule, ShowSchedule},
-    full::ScheduleView,
 };
 use raftq_client::ClientError;
 use raftq_types::error_code::ErrorCode;
@@ -141,7 +140,7 @@ enum OverlapArg {
 }
 
 impl AddArgs {
-    fn into_request(self) -> Result<ScheduleSpec, CliError> {
+    fn into_request(self) -> Result<ScheduleRequest, CliError> {
         let mut spec = self.spec.into_spec()?;
         spec.on_conflict = self.on_conflict.map(Into::into);
 

@@ -1,9 +1,6 @@
 //! The terminal views of `raftq schedule`.
 
-use raftq_api::{
-    JobState, MaybeKnown, Missed, Overlap, ScheduleRunView, TakenView,
-    full::{OpRecord, ScheduleView},
-};
+use raftq_api::{JobState, MaybeKnown, Missed, OpRecord, Overlap, ScheduleRunView, ScheduleView, TakenView};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -5,9 +5,8 @@ mod steps;
 mod view;
 
 use raftq_api::{
-    FieldDisplay, JobId, WorkflowSummary,
+    Field, FieldDisplay, JobId, OpRecord, WorkflowSummary,
     endpoints::{ListSteps, PageQuery, SelectPurpose, ShowJob, SummarizeSteps},
-    full::{Field, OpRecord},
 };
 
 use crate::{

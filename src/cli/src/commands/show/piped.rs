@@ -2,11 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{
-    FieldDisplay, JobStatus,
-    full::{AttemptRecord, OpRecord},
-    spec::exec_args::output_files,
-};
+use raftq_api::{AttemptRecord, FieldDisplay, JobStatus, OpRecord, spec::exec_args::output_files};
 use serde_json::Value;
 
 use super::{DetailMode, describe_result, has_display};
@@ -56,7 +52,7 @@ fn headline(index: usize, op: &OpRecord) -> String {
 /// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
 /// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`.
 fn summarize_attempt(attempt: &AttemptRecord) -> String {
-    let signal = attempt.terminating_signal().map(|signal| format!("ended by signal {signal}"));
+    let signal = attempt.signal.map(|signal| format!("ended by signal {signal}"));
     let parts = [
         attempt.started_at.or(attempt.ended_at).map(units::format_time),
         attempt.host.as_ref().or(attempt.worker.as_ref()).map(|place| format!("on {place}")),

@@ -1,9 +1,7 @@
 //! The terminal view of `raftq show`: the job's state and what to do about it, its settings, and then each op.
 
 use raftq_api::{
-    FieldDisplay, JobState, JobStatus, Suspension,
-    full::{AttemptRecord, OpRecord, ReasonRecord},
-    spec::exec_args::output_files,
+    AttemptRecord, FieldDisplay, JobState, JobStatus, OpRecord, ReasonRecord, Suspension, spec::exec_args::output_files,
 };
 use raftq_types::{fail_reason::INTERRUPTED, job::is_command};
 use serde_json::Value;
@@ -224,9 +222,7 @@ fn summarize_attempt(attempt: &AttemptRecord) -> String {
 fn attempt_outcome(attempt: &AttemptRecord) -> String {
     match attempt.fail_reason.as_deref() {
         None => "succeeded".to_owned(),
-        reason => {
-            describe_failure(reason, attempt.exit_code.map(i64::from), attempt.terminating_signal().map(i64::from))
-        }
+        reason => describe_failure(reason, attempt.exit_code.map(i64::from), attempt.signal.map(i64::from)),
     }
 }
 

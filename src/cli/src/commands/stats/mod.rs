@@ -5,9 +5,8 @@ mod chart;
 mod queue;
 
 use raftq_api::{
-    HistoryResponse, JobState, JobStatus, RatesView, TotalsView,
+    HistoryResponse, JobState, JobStatus, RatesView, StatsResponse, TotalsView,
     endpoints::{ForgetResourceGroup, HistoryQuery, ShowHistory, ShowStats},
-    full::StatsResponse,
 };
 use serde_json::json;
 

@@ -16,12 +16,12 @@ use std::{
 
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use raftq_api::{
-    ClusterStatus, DrainView, HealthLevel, HealthResponse, JobId, JobStatus, PoolView, QueueList, QueueView,
-    ScheduleDueView, ScheduleListResponse, WaitCause, WorkerListResponse,
+    ClusterStatus, DrainView, FailuresResponse, Field, HealthLevel, HealthResponse, JobId, JobStatus, PoolView,
+    QueueList, QueueView, ScheduleDueView, ScheduleListResponse, StatsResponse, WaitCause, WorkerListResponse,
+    WorkerView,
     endpoints::{
         FailuresQuery, JobListQuery, ListQueues, ListSchedules, ListWorkers, ShowDrain, ShowPool, ShowStats, WhyJob,
     },
-    full::{FailuresResponse, Field, StatsResponse, WorkerView},
 };
 use serde_json::{Value, json};
 

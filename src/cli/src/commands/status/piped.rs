@@ -1,6 +1,6 @@
 //! The piped screen of `raftq status`. Scripts may match its text, so it keeps the released wording and layout.
 
-use raftq_api::{JobStatus, QueueView, WaitCause, full::JobRecord, last_line};
+use raftq_api::{JobRecord, JobStatus, QueueView, WaitCause, last_line};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{

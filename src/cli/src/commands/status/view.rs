@@ -1,6 +1,6 @@
 //! The terminal screen of `raftq status`.
 
-use raftq_api::{JobState, QueueView, WaitCause, full::JobRecord};
+use raftq_api::{JobRecord, JobState, QueueView, WaitCause};
 
 use super::{QUEUES_MAX, StatusSnapshot, busy_queues, screen};
 use crate::{
@@ -228,7 +228,7 @@ mod tests {
     #[test]
     fn render_many_failure_groups_reports_the_omitted_groups() {
         let mut snapshot = quiet();
-        snapshot.failure_report.groups = vec![raftq_api::full::FailureGroupView::default(); 5];
+        snapshot.failure_report.groups = vec![raftq_api::FailureGroupView::default(); 5];
         snapshot.failure_report.omitted_groups = Some(60);
         let screen = render(&snapshot, RenderContext { width: 80, color: false, now: NOW });
         assert!(screen.ends_with("\n62 more causes: raftq failures\n"), "{screen}");

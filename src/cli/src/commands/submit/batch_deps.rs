@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_api::{Depends, ErrorBody, JobId, JobRef, JobSpec, Spec, SubmitResult};
+use raftq_api::{Depends, ErrorBody, JobId, JobRef, Spec, SubmitResult};
 use raftq_types::{
     batch::{BatchNames, resolve_position},
     error_code::ErrorCode,
@@ -33,7 +33,7 @@ pub struct DependencyResolver {
 
 impl DependencyResolver {
     /// The spec with its dependencies resolved. `position` is the job's index in its batch.
-    pub fn resolve(&self, spec: &JobSpec, position: usize) -> JobSpec {
+    pub fn resolve(&self, spec: &Spec, position: usize) -> Spec {
         let mut spec = spec.clone();
         let ops = spec.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
         for depends in spec.depends.iter_mut().chain(ops) {

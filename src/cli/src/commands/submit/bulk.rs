@@ -7,9 +7,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{
-    ErrorBody, JobId, JobSpec, Spec, SubmitResult, endpoints::SubmitJobs, full::SubmitAnswer, job_key, text_digest,
-};
+use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key, text_digest};
 use raftq_client::ClientError;
 use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
@@ -472,7 +470,7 @@ fn sweep_group(options: &BulkOptions) -> Option<&str> {
     template.spec.groups.first().map(|group| &**group)
 }
 
-fn serialize_spec(spec: &JobSpec) -> String {
+fn serialize_spec(spec: &Spec) -> String {
     serde_json::to_string(spec).expect("specs encode")
 }
 

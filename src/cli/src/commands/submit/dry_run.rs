@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{JobSpec, endpoints::ShowCluster, spec::exec_args::format_command_line};
+use raftq_api::{Spec, endpoints::ShowCluster, spec::exec_args::format_command_line};
 use serde_json::json;
 
 use super::{
@@ -25,7 +25,7 @@ const NOT_COMPARED: &str = "these jobs were not compared with the cluster's; --o
 
 pub async fn print_job(
     context: &CliContext,
-    spec: JobSpec,
+    spec: Spec,
     conflict: ConflictArgs,
     keyed: Option<KeyedPlan>,
 ) -> CliResult {
@@ -94,7 +94,7 @@ fn print_jobs_that_run(context: &CliContext, list: &JobList, plan: &KeyedPlan) -
 }
 
 /// Passes each job and its line to `visit`, and returns the number of jobs.
-fn print_list(context: &CliContext, list: &JobList, mut visit: impl FnMut(u64, &JobSpec)) -> Result<u64, CliError> {
+fn print_list(context: &CliContext, list: &JobList, mut visit: impl FnMut(u64, &Spec)) -> Result<u64, CliError> {
     let mut jobs = JobReader::open(list)?;
     let mut count = 0;
     while let Some((line, spec)) = jobs.next_spec()? {
@@ -107,7 +107,7 @@ fn print_list(context: &CliContext, list: &JobList, mut visit: impl FnMut(u64, &
     Ok(count)
 }
 
-fn print(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
+fn print(context: &CliContext, spec: &Spec) -> Result<(), CliError> {
     let command = spec.argv.as_ref().map(|argv| format_command_line(argv.iter().map(String::as_str)));
     match command.or_else(|| shell_line(spec)).filter(|_| !context.output.is_json()) {
         Some(command) => context.output.line(&command)?,
@@ -117,7 +117,7 @@ fn print(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
 }
 
 /// All rows have the same shell text, so a comment shows the values of its placeholders.
-fn shell_line(spec: &JobSpec) -> Option<String> {
+fn shell_line(spec: &Spec) -> Option<String> {
     let text = spec.shell.as_ref()?;
     let describe = |(variable, value): (&String, &String)| {
         let column = variable.strip_prefix(VARIABLE_PREFIX).filter(|_| text.contains(&format!("${{{variable}}}")))?;

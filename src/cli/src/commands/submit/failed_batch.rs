@@ -4,8 +4,8 @@
 //! The check follows the submission, because only the cluster knows whether a job starts a new batch.
 
 use raftq_api::{
+    Field, JobRecord,
     endpoints::{JobListQuery, ShowGroup},
-    full::{Field, JobRecord},
     spec::exec_args::format_command_line,
 };
 

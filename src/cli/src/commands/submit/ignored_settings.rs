@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{LimitDifference, SubmitResult, full::SubmitAnswer};
+use raftq_api::{LimitDifference, SubmitAnswer, SubmitResult};
 
 /// The settings of a submission that had no effect.
 #[derive(Default)]

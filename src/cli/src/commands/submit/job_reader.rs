@@ -7,7 +7,7 @@ use std::{
     slice,
 };
 
-use raftq_api::{ErrorBody, JobId, JobSpec, Spec, decode};
+use raftq_api::{ErrorBody, JobId, Spec, decode};
 use raftq_common::encoding;
 
 use super::{
@@ -28,7 +28,7 @@ pub struct InputJob {
 }
 
 pub enum ParsedJob {
-    Spec(Box<JobSpec>),
+    Spec(Box<Spec>),
     /// An invalid spec, which the cluster rejects.
     Invalid(Box<str>, ErrorBody),
 }
@@ -137,7 +137,7 @@ impl<'l> JobReader<'l> {
     }
 
     /// Like [`Self::next`], but fails at an invalid spec. Returns the job with its line.
-    pub fn next_spec(&mut self) -> Result<Option<(u64, Box<JobSpec>)>, CliError> {
+    pub fn next_spec(&mut self) -> Result<Option<(u64, Box<Spec>)>, CliError> {
         let invalid = |line: u64, cause: &str| CliError::usage(format!("line {line}: {cause}"));
         let Some(job) = self.next().map_err(|error| invalid(error.line, &error.message))? else { return Ok(None) };
         match job.parsed {
@@ -158,7 +158,7 @@ impl<'l> JobReader<'l> {
 }
 
 fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
-    let parsed = match decode::<JobSpec>(found.text.as_bytes()) {
+    let parsed = match decode::<Spec>(found.text.as_bytes()) {
         Ok(mut spec) => {
             if let Some(directory) = directory {
                 spec.submitted_in(directory);

@@ -7,8 +7,7 @@ use std::{
 
 use raftq_api::{
     Inherited, JobId, Spec,
-    endpoints::RowAction,
-    full::{PlanRequest, RowPlan, RowVersion},
+    endpoints::{PlanRequest, RowAction, RowPlan, RowVersion},
     inherited, job_key, text_digest, whole_key,
 };
 use raftq_types::{job::Json, limits};

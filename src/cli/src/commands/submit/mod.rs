@@ -22,9 +22,7 @@ mod table;
 use std::path::PathBuf;
 
 use raftq_api::{
-    JobBatch, JobSpec, JobStatus, OnConflict, SubmitOutcome, SubmitResult,
-    endpoints::SubmitJobs,
-    full::{Field, SubmitAnswer},
+    Field, JobStatus, OnConflict, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs,
 };
 use raftq_client::EndpointCall;
 use serde_json::json;
@@ -243,7 +241,7 @@ async fn run_single_job(context: &CliContext, args: spec_args::SpecArgs, options
 }
 
 /// Validates the job first, because an empty batch counts as a success.
-async fn start_batches(context: &CliContext, spec: &JobSpec) -> Result<(), CliError> {
+async fn start_batches(context: &CliContext, spec: &Spec) -> Result<(), CliError> {
     check_spec(spec)?;
     for group in &spec.groups {
         batches::start(context, group).await?;
@@ -251,7 +249,7 @@ async fn start_batches(context: &CliContext, spec: &JobSpec) -> Result<(), CliEr
     Ok(())
 }
 
-fn check_spec(spec: &JobSpec) -> Result<(), CliError> {
+fn check_spec(spec: &Spec) -> Result<(), CliError> {
     spec.clone().check().map_err(|rejection| CliError::Rejected(rejection.into()).with_flag_names())
 }
 
@@ -298,7 +296,7 @@ fn print_job_id(context: &CliContext, id: u64, existed: bool, follow: bool) -> R
 }
 
 /// Submits one job and reports how an existing job was handled. Returns the ID and whether the job already existed.
-async fn submit_job(context: &CliContext, spec: JobSpec, once: bool) -> Result<(u64, bool), CliError> {
+async fn submit_job(context: &CliContext, spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
     let result = send(context, spec, once).await?;
     let (id, existed) = into_accepted(&result)?;
     let mut ignored = IgnoredSettings::default();
@@ -311,11 +309,7 @@ async fn submit_job(context: &CliContext, spec: JobSpec, once: bool) -> Result<(
 }
 
 /// Like [`submit_job`], with the plan's summary as the report.
-async fn submit_keyed_job(
-    context: &CliContext,
-    mut spec: JobSpec,
-    mut plan: KeyedPlan,
-) -> Result<(u64, bool), CliError> {
+async fn submit_keyed_job(context: &CliContext, mut spec: Spec, mut plan: KeyedPlan) -> Result<(u64, bool), CliError> {
     let (unique, revision) = plan.key_of(0);
     spec.unique = Some(unique);
     plan.prune_before(context, 1, &[]).await?;
@@ -335,15 +329,15 @@ async fn submit_keyed_job(
     Ok((id, existed))
 }
 
-async fn send(context: &CliContext, mut spec: JobSpec, once: bool) -> Result<SubmitResult, CliError> {
+async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<SubmitResult, CliError> {
     // Without a retry, a failed job would keep its key and block every nightly submission until someone intervened.
     if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }
 
-    let request = JobBatch { jobs: vec![spec], once, ..JobBatch::default() };
+    let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
     let response: SubmitAnswer =
-        context.request(SubmitJobs).map_call(from_running_job).extended_body(&request).send_as().await?;
+        context.request(SubmitJobs).map_call(from_running_job).body(&request).send_as().await?;
 
     let mut ignored = IgnoredSettings::default();
     ignored.add_warnings(&response);

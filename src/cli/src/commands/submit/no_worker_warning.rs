@@ -1,11 +1,6 @@
 //! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
-use raftq_api::{
-    PoolView, WaitCause,
-    endpoints::ShowPool,
-    full::{Field, JobRecord},
-    near,
-};
+use raftq_api::{Field, JobRecord, PoolView, WaitCause, endpoints::ShowPool, near};
 
 use crate::context::CliContext;
 

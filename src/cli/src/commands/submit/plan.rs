@@ -4,8 +4,7 @@
 
 use raftq_api::{
     JobId, JobRef, SubmitOutcome, SubmitResult,
-    endpoints::{ExistingJob, KeyKind, PlanRows, RowAction},
-    full::{PlanRequest, PlanResponse, RowPlan, RowVersion},
+    endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, PlanRows, RowAction, RowPlan, RowVersion},
 };
 use raftq_types::{
     applied::Submitted,

@@ -7,9 +7,8 @@ use std::collections::{HashMap, HashSet};
 
 use futures::TryStreamExt;
 use raftq_api::{
-    JobId, JobState, ReplaceMembersRequest, ReplacedMember,
+    Field, JobId, JobState, ReplaceMembersRequest, ReplacedMember,
     endpoints::{JobListQuery, ReplaceMembers},
-    full::Field,
 };
 use raftq_types::limits::REPLACEMENTS_PER_REQUEST_MAX;
 

@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures::TryStreamExt;
-use raftq_api::{Spec, endpoints::JobListQuery, full::Field};
+use raftq_api::{Field, Spec, endpoints::JobListQuery};
 use raftq_types::job::QUEUE_DEFAULT;
 
 use super::repair::list_ids;

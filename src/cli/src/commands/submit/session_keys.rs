@@ -3,7 +3,7 @@
 
 use std::{collections::HashMap, sync::Arc};
 
-use raftq_api::{Inherited, full::PlanRequest, legacy_inherited};
+use raftq_api::{Inherited, endpoints::PlanRequest, legacy_inherited};
 use raftq_types::job::Json;
 use serde_json::json;
 

@@ -4,9 +4,8 @@
 use std::collections::BTreeSet;
 
 use raftq_api::{
-    GroupView, JobId, JobState, JobStatus, StatusName,
+    Field, GroupView, JobId, JobState, JobStatus, StatusName,
     endpoints::{ListGroupResults, PageQuery, ShowGroup},
-    full::Field,
 };
 use raftq_types::{error_code::ErrorCode, job::Status, limits::GROUP_IDLE_MS};
 

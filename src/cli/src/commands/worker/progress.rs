@@ -2,7 +2,7 @@
 
 use std::{cell::RefCell, io::IsTerminal};
 
-use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, UserJson, full::OpRecord};
+use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest, OpRecord, UserJson};
 use raftq_client::Client;
 use raftq_types::fail_reason;
 use raftq_worker::remote::Observer;

@@ -10,7 +10,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{HealthProblemView, JobDetails, full::Field, function_name};
+use raftq_api::{Field, HealthProblemView, JobParts, function_name};
 use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -145,12 +145,8 @@ fn count_retrying(state: &State, queues: BTreeSet<&Arc<str>>) -> BTreeMap<Attemp
     counts
 }
 
-fn is_explained_by_functions(
-    source: &AttemptSource,
-    examples: &[JobDetails],
-    failing: &BTreeSet<AttemptSource>,
-) -> bool {
-    let has_failing_function = |details: &JobDetails| {
+fn is_explained_by_functions(source: &AttemptSource, examples: &[JobParts], failing: &BTreeSet<AttemptSource>) -> bool {
+    let has_failing_function = |details: &JobParts| {
         failing.contains(&AttemptSource { kind: Some(details.job.current_op().kind.clone()), ..source.clone() })
     };
     let has_functions = failing.iter().any(|other| other.queue == source.queue && other.kind.is_some());
@@ -201,8 +197,8 @@ impl FailingQueue {
 }
 
 /// Returns the examples whose failure still matters. `jobs` has the job of each example, unless it was deleted.
-fn current_failures(ratio: &FailureRatio, jobs: Vec<Option<JobDetails>>, now: u64) -> Vec<JobDetails> {
-    let matters = |details: &JobDetails, failed_at: u64| match details.job.state() {
+fn current_failures(ratio: &FailureRatio, jobs: Vec<Option<JobParts>>, now: u64) -> Vec<JobParts> {
+    let matters = |details: &JobParts, failed_at: u64| match details.job.state() {
         _ if details.job.archived => false,
         JobState::Waiting | JobState::Retrying | JobState::Running => true,
         JobState::Failed => failed_at + FINAL_FAILURE_MS > now,
@@ -212,13 +208,13 @@ fn current_failures(ratio: &FailureRatio, jobs: Vec<Option<JobDetails>>, now: u6
     examples.filter_map(|(job, failure)| job.filter(|job| matters(job, failure.at))).collect()
 }
 
-fn is_failing(ratio: &FailureRatio, retrying: u64, examples: &[JobDetails]) -> bool {
+fn is_failing(ratio: &FailureRatio, retrying: u64, examples: &[JobParts]) -> bool {
     // A job whose backoff is over is waiting or running.
     let retried = examples.iter().filter(|details| details.job.state() != JobState::Failed).count() as u64;
     retrying.max(retried) >= JOBS_MIN || ratio.failed >= FINAL_ATTEMPTS_MIN && examples.len() as u64 >= JOBS_MIN
 }
 
-fn error_of(rows: &dyn RowReader, mut details: JobDetails) -> Option<String> {
+fn error_of(rows: &dyn RowReader, mut details: JobParts) -> Option<String> {
     read::load_fields(rows, &mut details, &[Field::ErrorLine]);
     if let Some(line) = details.error_summary() {
         return Some(line.trim().to_owned());

@@ -132,7 +132,7 @@ fn kind_of(job: &Job) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use raftq_api::full::Field;
+    use raftq_api::Field;
     use serde_json::json;
 
     use super::*;

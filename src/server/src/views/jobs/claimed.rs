@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Body, ClaimedOp, ClaimedSummary, NeedsSpec, full::ClaimedJob, raw_value, to_amounts};
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, NeedsSpec, raw_value, to_amounts};
 use raftq_core::{
     State,
     rows::{RowReader, TypedRows, keys},

@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use raftq_api::full::FailureVariant;
+use raftq_api::FailureVariant;
 use regex::Regex;
 
 use super::error_causes::{capturing_pattern, is_mask, shorten};

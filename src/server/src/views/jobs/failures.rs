@@ -11,10 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_api::{
-    FailureSelector, JobDetails, attempt_signal,
-    full::{FailureGroupView, FailuresResponse, Field},
-};
+use raftq_api::{FailureGroupView, FailureSelector, FailuresResponse, Field, JobParts, attempt_signal};
 use raftq_core::{query::jobs::LiveJobFilter, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -174,7 +171,7 @@ impl FailureGrouper<'_> {
         }
     }
 
-    fn add(&mut self, rows: &dyn RowReader, mut parts: JobDetails) {
+    fn add(&mut self, rows: &dyn RowReader, mut parts: JobParts) {
         let job = &parts.job;
         // A retry by selection skips these jobs, so a group must not count them.
         let is_handled = job.failure_owner().is_some() || read::is_superseded(rows, job);

@@ -9,9 +9,8 @@ use std::{
 };
 
 use raftq_api::{
-    JobDetails,
+    Field, JobParts,
     endpoints::{GraphEdge, GraphJob, JobGraph},
-    full::Field,
 };
 use raftq_core::{
     query::batches::{Candidate, ResultMembers},
@@ -44,7 +43,7 @@ struct GraphSearch<'a> {
     rows: Arc<PinnedRows>,
     scope: Option<&'a ReadScope>,
     /// The jobs of the graph, with their specs.
-    jobs: BTreeMap<JobId, JobDetails>,
+    jobs: BTreeMap<JobId, JobParts>,
     unvisited: VecDeque<JobId>,
     /// The dependents in the searched spans, by what they wait for.
     dependents: BTreeMap<JobRef, BTreeSet<JobId>>,
@@ -106,7 +105,7 @@ impl GraphSearch<'_> {
         self.examined += candidates.len();
 
         let read::WithRows { rows, value, .. } = read::read_jobs(self.view, &candidates, &[]);
-        let mut jobs: Vec<JobDetails> = value.into_iter().flatten().collect();
+        let mut jobs: Vec<JobParts> = value.into_iter().flatten().collect();
         jobs.retain_mut(|parts| self.scope.is_none_or(|scope| scope.is_visible(&*rows, parts)));
         jobs.sort_by_key(|parts| attention_rank(parts.job.state()));
 
@@ -236,12 +235,12 @@ impl GraphSearch<'_> {
     }
 
     /// Returns those of `jobs` that a dependency refers to.
-    fn targets(&mut self, jobs: &BTreeMap<JobId, JobDetails>, dependent: JobId, on: &JobRef) -> Vec<JobId> {
+    fn targets(&mut self, jobs: &BTreeMap<JobId, JobParts>, dependent: JobId, on: &JobRef) -> Vec<JobId> {
         match on {
             JobRef::Id(id) => jobs.contains_key(id).then_some(*id).into_iter().collect(),
             JobRef::Group(group) => {
                 let is_in_group =
-                    |parts: &&JobDetails| parts.spec.as_ref().is_some_and(|spec| spec.groups.contains(group));
+                    |parts: &&JobParts| parts.spec.as_ref().is_some_and(|spec| spec.groups.contains(group));
                 let members = jobs.values().filter(is_in_group).map(|parts| parts.job.id);
                 members.filter(|member| self.awaits_member(dependent, group, *member)).collect()
             }
@@ -260,7 +259,7 @@ fn attention_rank(state: JobState) -> u8 {
     }
 }
 
-fn describe_job(parts: &JobDetails) -> GraphJob {
+fn describe_job(parts: &JobParts) -> GraphJob {
     GraphJob {
         id: parts.job.id,
         state: parts.job.state().into(),

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use raftq_api::{JobDetails, endpoints::JobListResponse, full::Field};
+use raftq_api::{Field, JobParts, endpoints::JobListResponse};
 use raftq_core::rows::RowReader;
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
@@ -56,7 +56,7 @@ pub enum ListItem {
 
 /// A job with the requested fields.
 pub struct ProjectedJob {
-    parts: JobDetails,
+    parts: JobParts,
     fields: Arc<[Field]>,
     /// The number of similar jobs.
     similar: Option<u64>,
@@ -75,7 +75,7 @@ impl ListRequest {
             ListMode::ByPriority { after } => {
                 let chunk = |after| self.selection.priority_page(view, after, self.limit, &self.fields);
                 let page = first_nonempty_page(chunk(*after), |next| chunk(Some(next)));
-                let cursor = |parts: &JobDetails| (parts.job.priority(), parts.job.id);
+                let cursor = |parts: &JobParts| (parts.job.priority(), parts.job.id);
                 self.page(page, cursor, |(priority, id)| format!("{priority}:{id}"))
             }
             ListMode::Similar { each, start } => self.group_similar(view, *each, *start),
@@ -86,7 +86,7 @@ impl ListRequest {
         let WithRows { index, rows, mut value } =
             read::read_jobs(view, ids, &self.selection.with_filter_fields(&self.fields));
         self.selection.retain_visible(&*rows, &mut value);
-        let describe = |(id, parts): (&JobId, Option<JobDetails>)| {
+        let describe = |(id, parts): (&JobId, Option<JobParts>)| {
             let Some(mut parts) = parts else { return Some(ListItem::Missing(*id)) };
             self.selection.matches(&*rows, &mut parts).then(|| {
                 self.selection.redaction.load_and_redact(&*rows, &mut parts, &self.fields);
@@ -97,7 +97,7 @@ impl ListRequest {
         AtIndex { index, value: JobList { jobs, next: None } }
     }
 
-    fn project(&self, parts: JobDetails) -> ListItem {
+    fn project(&self, parts: JobParts) -> ListItem {
         ListItem::Job(Box::new(ProjectedJob { parts, fields: Arc::clone(&self.fields), similar: None }))
     }
 
@@ -105,7 +105,7 @@ impl ListRequest {
     fn page<C>(
         &self,
         mut page: JobPage<C>,
-        cursor: impl Fn(&JobDetails) -> C,
+        cursor: impl Fn(&JobParts) -> C,
         text: impl Fn(&C) -> String,
     ) -> AtIndex<JobList> {
         let mut bytes = 0;
@@ -130,7 +130,7 @@ impl ListRequest {
     /// Returns a few jobs for each combination of status, exit code and reason, with the number of matches that this
     /// call examined.
     fn group_similar(&self, view: &StateView, each: usize, mut start: IdCursor) -> AtIndex<JobList> {
-        let mut groups: BTreeMap<SimilarityKey, (u64, Vec<JobDetails>)> = BTreeMap::new();
+        let mut groups: BTreeMap<SimilarityKey, (u64, Vec<JobParts>)> = BTreeMap::new();
         let mut index = 0;
         let mut next = None;
         for _ in 0..CHUNKS_MAX {
@@ -176,7 +176,7 @@ fn first_nonempty_page<C: Copy>(mut page: JobPage<C>, chunk: impl Fn(C) -> JobPa
 /// Jobs with the same status, exit code and reason are of one kind.
 type SimilarityKey = (Status, Option<i32>, Option<Box<str>>);
 
-fn similarity_key(rows: &dyn RowReader, parts: &mut JobDetails) -> SimilarityKey {
+fn similarity_key(rows: &dyn RowReader, parts: &mut JobParts) -> SimilarityKey {
     read::load_fields(rows, parts, &[Field::ExitCode]);
     let attempt = parts.last_attempt();
     let (exit_code, reason) = attempt.map_or((None, None), |attempt| (attempt.exit_code, attempt.fail_reason.clone()));

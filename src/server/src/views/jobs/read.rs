@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{Blocker, Inherited, JobDetails, JobParts, JobState, Source, StatusName, full::Field};
+use raftq_api::{Blocker, Field, Inherited, JobParts, JobState, Source, StatusName};
 use raftq_core::{
     State,
     rows::{FinishedJob, JobLogEntry, RowReader, TypedRows, batches::read_memberships, keys, live},
@@ -47,7 +47,7 @@ pub fn query_and_pin<T>(view: &StateView, query: impl FnOnce(&State) -> T) -> Wi
 }
 
 /// Reads live or finished jobs with the in-memory data for these fields. [`load_fields`] reads the rest.
-pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobDetails>>> {
+pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobParts>>> {
     let mut result = view.with_state(|reading| WithRows {
         index: reading.index(),
         rows: Arc::clone(reading.rows()),
@@ -63,21 +63,21 @@ pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<
     result
 }
 
-fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -> Option<JobDetails> {
+fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -> Option<JobParts> {
     let mut parts = read_live_job(reading.state(), id, fields)?;
     parts.spec = reading.recent_spec(id);
     Some(parts)
 }
 
-pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Option<JobDetails>> {
+pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Option<JobParts>> {
     let mut result = read_jobs(view, &[id], fields);
     let value = result.value.pop().flatten();
     WithRows { index: result.index, rows: result.rows, value }
 }
 
 /// Reads a live job with the in-memory data for these fields.
-pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobDetails> {
-    let mut parts = JobDetails::new(state.job(id)?.clone());
+pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobParts> {
+    let mut parts = JobParts::new(state.job(id)?.clone());
     parts.needs = state.needs(&parts.job);
     parts.heard_at = state.last_heartbeat_at(&parts.job);
     if fields.iter().any(|field| field.source() == Source::State) {
@@ -103,17 +103,17 @@ pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
 }
 
 /// Reads a live or finished job from its rows alone.
-pub fn read_stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
-    live::read_job(rows, id).map(|job| JobDetails::new(*job)).or_else(|| read_finished_job(rows, id))
+pub fn read_stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobParts> {
+    live::read_job(rows, id).map(|job| JobParts::new(*job)).or_else(|| read_finished_job(rows, id))
 }
 
-pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobDetails> {
+pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobParts> {
     rows.read(keys::Ended(id)).or_else(|| rows.read(keys::Archived(id))).map(from_finished_row)
 }
 
 /// Converts the row of a finished job, including the attempt stored in it.
-pub fn from_finished_row(finished: FinishedJob) -> JobDetails {
-    let mut parts = JobDetails::new(*finished.job);
+pub fn from_finished_row(finished: FinishedJob) -> JobParts {
+    let mut parts = JobParts::new(*finished.job);
     parts.attempts.extend(finished.attempt.map(|attempt| (0, vec![*attempt])));
     parts
 }

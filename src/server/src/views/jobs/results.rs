@@ -2,11 +2,7 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
-use raftq_api::{
-    JobDetails,
-    full::{Field, ResultPage, ResultRecord},
-    raw_value,
-};
+use raftq_api::{Field, JobParts, ResultPage, ResultRecord, raw_value};
 use raftq_core::{
     query::batches::ResultMembers,
     rows::{RowReader, TypedRows, batches::read_memberships, keys},
@@ -86,7 +82,7 @@ impl<'a> ResultReader<'a> {
     }
 
     /// Lists the dependencies of the job's current op and its earlier ops.
-    pub fn dependencies(self, rows: &dyn RowReader, job: &JobDetails, from: ResultCursor) -> ResultPage {
+    pub fn dependencies(self, rows: &dyn RowReader, job: &JobParts, from: ResultCursor) -> ResultPage {
         let mut sources: Vec<JobRef> = Vec::new();
         let spec = read::stored_spec(rows, job.job.id);
         for depends in spec.iter().flat_map(|spec| &spec.ops[..=job.job.current()]).flat_map(|op| &op.depends) {
@@ -168,7 +164,7 @@ impl<'a> ResultReader<'a> {
     }
 
     /// Returns the member if it contributes a result, whether or not the reader can see it.
-    fn with_result(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobDetails) -> Option<JobDetails> {
+    fn with_result(&self, rows: &dyn RowReader, name: &Arc<str>, mut parts: JobParts) -> Option<JobParts> {
         let job = &parts.job;
         let has_outcome = job.status().is_final() || job.has_failed();
         if job.replacement().is_some() || (self.dependent.is_some() && !has_outcome) {
@@ -190,7 +186,7 @@ impl<'a> ResultReader<'a> {
         listed.any(|batch| Some(&*batch.owner) == self.user.as_deref())
     }
 
-    fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+    fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, parts))
     }
 
@@ -204,7 +200,7 @@ impl<'a> ResultReader<'a> {
     }
 }
 
-fn describe(rows: &dyn RowReader, mut parts: JobDetails, group: Option<String>) -> ResultRecord {
+fn describe(rows: &dyn RowReader, mut parts: JobParts, group: Option<String>) -> ResultRecord {
     read::load_fields(rows, &mut parts, &[Field::Ops]);
     let job = &parts.job;
     let has_failed = parts.job.has_failed();

@@ -1,6 +1,6 @@
 //! Reads the events of a job's stream from its log.
 
-use raftq_api::{StreamEventView, full::StreamPage, raw_value};
+use raftq_api::{StreamEventView, StreamPage, raw_value};
 use raftq_core::{
     query::successors::latest_continuation,
     rows::{JobLogEntry, RowReader, TypedRows, keys},

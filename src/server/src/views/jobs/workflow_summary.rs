@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{
-    ChildSummary, GroupCountsView, JobDetails, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
-    StepSummary, StepType, StoredSignalSummary, WorkflowSummary, full::Field,
+    ChildSummary, Field, GroupCountsView, JobParts, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
+    StepSummary, StepType, StoredSignalSummary, WorkflowSummary,
 };
 use raftq_core::rows::{
     RowReader, TypedRows, keys,
@@ -140,7 +140,7 @@ impl WorkflowSummarizer<'_> {
     fn for_each_visible(
         &self,
         mut children: Vec<&mut ChildSummary>,
-        update: impl Fn(&mut ChildSummary, &dyn RowReader, &mut JobDetails),
+        update: impl Fn(&mut ChildSummary, &dyn RowReader, &mut JobParts),
     ) {
         for chunk in children.chunks_mut(JOBS_PER_READ) {
             let ids: Vec<JobId> = chunk.iter().map(|child| child.id).collect();

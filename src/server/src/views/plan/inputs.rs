@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    endpoints::{KeyKind, ReplaceReason, RowAction},
-    full::{PlanRequest, RowVersion},
+    endpoints::{KeyKind, PlanRequest, ReplaceReason, RowAction, RowVersion},
     revision_digest,
 };
 use raftq_core::{DryRun, query::resubmitted_list::LineOutcome};

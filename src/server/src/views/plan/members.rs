@@ -1,9 +1,6 @@
 //! Lists the jobs beyond its own rows that a submission can affect.
 
-use raftq_api::{
-    endpoints::{ExistingJob, KeyKind},
-    full::PlanRequest,
-};
+use raftq_api::endpoints::{ExistingJob, KeyKind, PlanRequest};
 use raftq_core::{
     query::{lineage, revisions},
     rows::{

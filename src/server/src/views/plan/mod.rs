@@ -10,9 +10,8 @@ mod members;
 use std::{cell::Cell, sync::Arc};
 
 use raftq_api::{
-    Inherited, JobDetails, command_directory,
-    endpoints::{ExistingJob, KeyKind, ReplaceReason, RowAction},
-    full::{PlanRequest, PlanResponse, RowPlan, RowVersion},
+    Inherited, JobParts, command_directory,
+    endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, ReplaceReason, RowAction, RowPlan, RowVersion},
     raw_value, revision_digest, text_digest,
 };
 use raftq_core::{
@@ -169,7 +168,7 @@ impl<'a> Planner<'a> {
 
     /// Returns `None` if the row has no current job that the reader can see.
     fn compare(&self, rows: &dyn RowReader, version: &RowVersion, live: Option<Job>) -> Option<ComparedRow> {
-        let mut details = live.map(JobDetails::new).or_else(|| finished_job(rows, version))?;
+        let mut details = live.map(JobParts::new).or_else(|| finished_job(rows, version))?;
         if !self.is_visible(rows, &mut details) {
             return None;
         }
@@ -281,7 +280,7 @@ impl<'a> Planner<'a> {
         *self.table.owner == *SHARED_OWNER || spec.submitted_by.as_deref() == Some(&*self.submitter.user)
     }
 
-    fn is_visible(&self, rows: &dyn RowReader, details: &mut JobDetails) -> bool {
+    fn is_visible(&self, rows: &dyn RowReader, details: &mut JobParts) -> bool {
         self.submitter.scope.as_ref().is_none_or(|scope| !scope.is_enforced() || scope.is_visible(rows, details))
     }
 }
@@ -295,7 +294,7 @@ fn is_member(place: &Membership) -> bool {
 }
 
 /// Without a revision, an earlier success also counts, unless it has a successor.
-fn finished_job(rows: &dyn RowReader, version: &RowVersion) -> Option<JobDetails> {
+fn finished_job(rows: &dyn RowReader, version: &RowVersion) -> Option<JobParts> {
     let changes = RowChanges::default();
     if version.revision.is_none()
         && let Some(id) = once::find_succeeded(&changes, rows, &version.key)

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{ScheduleRunView, full::ScheduleView};
+use raftq_api::{ScheduleRunView, ScheduleView};
 use raftq_calendar::Calendar;
 use raftq_core::{
     query::runs::RunSummary,

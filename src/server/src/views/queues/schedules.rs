@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobSpec, Spec, full::ScheduleView, hidden, hide_values, long_commands};
+use raftq_api::{ScheduleView, Spec, hidden, hide_values, long_commands};
 use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
@@ -78,7 +78,7 @@ impl ScheduleWithRows {
     }
 
     /// Returns the spec of the schedule's jobs. With `is_whole`, it is complete enough to redefine the schedule.
-    pub fn spec(&self, redaction: &Redaction, is_whole: bool) -> Option<JobSpec> {
+    pub fn spec(&self, redaction: &Redaction, is_whole: bool) -> Option<Spec> {
         let spec = self.rows.read(keys::ScheduleSpec(Arc::clone(&self.name)))?;
         let mut shown = Spec::from(&*spec);
         if redaction.applies_to(Some(&self.schedule.created_by)) {

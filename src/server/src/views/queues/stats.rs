@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftq_api::{LearnedNeedsView, RatesView, TotalsView, full::StatsResponse};
+use raftq_api::{LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 use raftq_core::State;
 use raftq_types::job::{StateCounts, Status};
 

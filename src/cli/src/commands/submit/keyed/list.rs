@@ -6,7 +6,9 @@ use std::{
 };
 
 use raftq_api::{
-    JobSpec, Spec, command_directory, endpoints::KeyKind, full::RowVersion, job_key, text_digest, whole_key,
+    Spec, command_directory,
+    endpoints::{KeyKind, RowVersion},
+    job_key, text_digest, whole_key,
 };
 
 use super::directories::Directories;
@@ -49,7 +51,7 @@ pub struct KeyedList {
 }
 
 impl KeyedList {
-    pub fn of_job(spec: &JobSpec, key: &[String], purpose: Purpose) -> Result<Self, CliError> {
+    pub fn of_job(spec: &Spec, key: &[String], purpose: Purpose) -> Result<Self, CliError> {
         let name = key.join(",");
         if name.trim().is_empty() {
             return Err(CliError::usage("invalid --key: expected a name for the job"));

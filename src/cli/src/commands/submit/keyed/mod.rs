@@ -17,8 +17,7 @@ use std::{
 
 use raftq_api::{
     ErrorBody, JobId,
-    endpoints::{ExistingJob, KeyKind, RowAction},
-    full::{PlanRequest, PlanResponse, RowPlan},
+    endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, RowAction, RowPlan},
 };
 use raftq_types::error_code::ErrorCode;
 

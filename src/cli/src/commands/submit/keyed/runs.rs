@@ -7,10 +7,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{
-    endpoints::{KeyKind, RowAction},
-    full::PlanResponse,
-};
+use raftq_api::endpoints::{KeyKind, PlanResponse, RowAction};
 
 use super::KeyedPlan;
 use crate::{

@@ -8,10 +8,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{
-    full::{Field, PlanRequest},
-    json::big_numbers,
-};
+use raftq_api::{Field, endpoints::PlanRequest, json::big_numbers};
 
 use super::{TableJobs, jobs::RowIdentity, json_rows};
 use crate::{

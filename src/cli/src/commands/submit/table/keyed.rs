@@ -7,8 +7,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use futures::TryStreamExt;
 use raftq_api::{
+    Field, JobRecord,
     endpoints::{JobListQuery, RowAction},
-    full::{Field, JobRecord},
     text_digest,
 };
 

@@ -3,8 +3,8 @@
 use std::{collections::HashSet, sync::Arc};
 
 use raftq_api::{
-    endpoints::RowAction,
-    full::{Field, PlanRequest},
+    Field,
+    endpoints::{PlanRequest, RowAction},
 };
 
 use super::{TableJobs, earlier::EARLIER_FIELDS};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use raftq_api::{DeployRequest, DeployResponse, ScheduleDefinition, ScheduleSpec};
+use raftq_api::{DeployRequest, DeployResponse, ScheduleDefinition, ScheduleRequest};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, Deploy},
@@ -51,7 +51,7 @@ pub async fn deploy(
     Ok(JsonResponse::json(&DeployResponse { changes }).at_index(committed.index))
 }
 
-fn check_schedule((name, request): (Arc<str>, ScheduleSpec)) -> Result<(Arc<str>, ScheduleDefinition), Refusal> {
+fn check_schedule((name, request): (Arc<str>, ScheduleRequest)) -> Result<(Arc<str>, ScheduleDefinition), Refusal> {
     let checked = if request.if_absent || request.unless_deployed {
         let field = if request.if_absent { "if_absent" } else { "unless_deployed" };
         Err(Refusal::invalid(field, "a deploy does not accept this option"))

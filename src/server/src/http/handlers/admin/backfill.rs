@@ -3,7 +3,7 @@
 use std::iter::successors;
 
 use futures::future::join_all;
-use raftq_api::{BackfillResponse, BackfillRun, full::BackfillRequest};
+use raftq_api::{BackfillRequest, BackfillResponse, BackfillRun};
 use raftq_calendar::Calendar;
 use raftq_core::{rows::TypedRows, state::idempotency_keys::response_row_key};
 use raftq_raft::{CommittedResponse, StateView};

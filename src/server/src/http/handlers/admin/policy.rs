@@ -1,7 +1,6 @@
 //! The cluster's policy: /v1/policy
 
-use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView, endpoints::FullPolicy};
-use raftq_core::State;
+use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView};
 use raftq_raft::Consistency;
 use raftq_types::{
     command::Command,
@@ -36,13 +35,13 @@ struct Notice {
     message: &'static str,
 }
 
-pub async fn policy(call: ApiRequest) -> JsonResult<FullPolicy<PolicyView>> {
+pub async fn policy(call: ApiRequest) -> JsonResult<PolicyView> {
     let view = call.view().await?;
-    let result = query_state(&view, read_policy);
+    let result = query_state(&view, PolicyView::new);
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 
-pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<FullPolicy> {
+pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) -> JsonResult<PolicyResponse> {
     call.wait_for_initial_settings().await?;
 
     // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
@@ -58,8 +57,8 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     let committed = call.propose(command).await?;
 
     let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
-    let result = query_state(&view, read_policy);
-    let FullPolicy { common: policy, limit_delay_max_ms } = result.value;
+    let result = query_state(&view, PolicyView::new);
+    let policy = result.value;
 
     // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
     let is_delayed =
@@ -67,13 +66,8 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
     let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
     let notice = notice.map(|Notice { code, message }| NoticeView { code: code.into(), message: message.into() });
 
-    let response = FullPolicy { common: PolicyResponse { policy, notice }, limit_delay_max_ms };
+    let response = PolicyResponse { policy, notice };
     Ok(JsonResponse::json(&response).at_index(result.index))
-}
-
-fn read_policy(state: &State) -> FullPolicy<PolicyView> {
-    let limit_delay_max_ms = Some(state.settings().longest_limit_delay_ms());
-    FullPolicy { common: PolicyView::new(state), limit_delay_max_ms }
 }
 
 /// Only archived jobs are deleted, so a request that sets the delete age must also cap the archive age.

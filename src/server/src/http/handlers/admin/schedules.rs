@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{
-    Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleSpec,
-    endpoints::ScheduleQuery, full::ScheduleView, long_commands, write_environment,
+    Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleRequest,
+    ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -81,7 +81,7 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
 
 pub async fn put(
     NamePath(name): NamePath,
-    WithBody(call, request): WithBody<ScheduleSpec>,
+    WithBody(call, request): WithBody<ScheduleRequest>,
 ) -> JsonResult<ScheduleView> {
     let if_absent = request.if_absent;
     let unless_deployed = request.unless_deployed;
@@ -96,7 +96,7 @@ pub async fn put(
 }
 
 /// Converts a request, and checks its timing against the calendar.
-pub(super) fn check_definition(request: ScheduleSpec) -> Result<ScheduleDefinition, Refusal> {
+pub(super) fn check_definition(request: ScheduleRequest) -> Result<ScheduleDefinition, Refusal> {
     let mut checked = request.into_queue()?;
     if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
         *expression = definition::to_stored_form(expression)?.into();

@@ -3,7 +3,7 @@
 //! The stored response of a command has only the status, and `buried` and `delayed` each stand for two states. For
 //! those, this module reads the job. If the job has changed again, the state is omitted instead of guessed.
 
-use raftq_api::{JobState, JobStatus, full::JobBrief};
+use raftq_api::{JobBrief, JobState, JobStatus};
 use raftq_raft::Consistency;
 use raftq_types::ids::JobId;
 

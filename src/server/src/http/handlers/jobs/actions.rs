@@ -1,6 +1,6 @@
 //! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, kick, archive, priority, bury; DELETE /v1/jobs/{id}
 
-use raftq_api::{BuryRequest, CancelRequest, Nothing, PriorityRequest, RetryRequest, full::JobAnswer};
+use raftq_api::{BuryRequest, CancelRequest, JobAnswer, Nothing, PriorityRequest, RetryRequest};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,

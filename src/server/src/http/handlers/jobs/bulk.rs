@@ -6,10 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{
-    BulkRefusal, BulkRequest, ErrorBody, Patch, decode_bulk,
-    full::{BulkAnswer, BulkResult, NamedAnswer},
-};
+use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, Patch, decode_bulk};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Command, IdempotencyKey},

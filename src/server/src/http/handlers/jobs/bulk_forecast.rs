@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftq_api::full::BulkAnswer;
+use raftq_api::BulkAnswer;
 use raftq_core::DryRun;
 use raftq_raft::Consistency;
 use raftq_types::{command::Command, ids::JobId};

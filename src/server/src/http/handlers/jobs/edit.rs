@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobDetails, Patch, full::JobAnswer};
+use raftq_api::{JobAnswer, JobParts, Patch};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -78,7 +78,7 @@ pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch) -> Command {
 
 /// Builds the edit to propose. An invalid edit is also proposed, and the state machine rejects it, so that a retry with
 /// the same idempotency key gets the original response regardless of the job's current state.
-pub(super) fn build_edit(result: &WithRows<Option<JobDetails>>, id: JobId, patch: &Patch) -> JobEdit {
+pub(super) fn build_edit(result: &WithRows<Option<JobParts>>, id: JobId, patch: &Patch) -> JobEdit {
     let old = result.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
     let lowers_needs = patch.names_needs() && result.value.as_ref().is_some_and(|parts| is_raised(&parts.job));

@@ -1,6 +1,6 @@
 //! Authorizes reads by a lease. The role `work` cannot read jobs, but a worker must read the inputs of its own job.
 
-use raftq_api::JobDetails;
+use raftq_api::JobParts;
 use raftq_core::rows::{TypedRows, keys};
 use raftq_raft::StateView;
 use raftq_types::{
@@ -20,7 +20,7 @@ pub fn find_leased(
     view: &StateView,
     id: JobId,
     lease: LeaseId,
-) -> Result<WithRows<JobDetails>, ApiError> {
+) -> Result<WithRows<JobParts>, ApiError> {
     let WithRows { index, rows, value } = read::read_job(view, id, &[]);
     let is_in_scope = |queue: &str| call.read_scope().is_none_or(|scope| scope.includes_queue(queue));
     let Some(value) = value.filter(|parts| is_in_scope(&parts.job.shape.queue)) else {

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    Times, WAIT_MS_MAX,
+    Field, JobRecord, Times, WAIT_MS_MAX,
     endpoints::{JobListQuery, JobListResponse},
-    full::{Field, JobRecord},
 };
 use raftq_raft::Consistency;
 use raftq_types::ids::{JobId, Priority};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::full::Field;
+use raftq_api::Field;
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Status};
 use tokio::{sync::watch, time::Instant};

@@ -1,7 +1,7 @@
 //! PUT /v1/jobs/{id}/output/stdout and /stderr: uploads a worker's output that does not fit in the job's record. The
 //! node that receives the request stores the output, whether or not that node is the leader.
 
-use raftq_api::{ErrorBody, UploadResponse, endpoints::UploadQuery, full::Field};
+use raftq_api::{ErrorBody, Field, UploadResponse, endpoints::UploadQuery};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_output::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_raft::{Consistency, StateView};

@@ -1,9 +1,8 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
 use raftq_api::{
-    JobDetails, LogDoc, Written,
+    Field, JobParts, JobRecord, LogDoc, Written,
     endpoints::{JobQuery, LogQuery, LogResponse, OutputQuery, OutputResponse},
-    full::{Field, JobRecord},
 };
 use raftq_raft::StateView;
 use raftq_types::{
@@ -51,7 +50,7 @@ pub(crate) fn find(
     view: &StateView,
     id: JobId,
     fields: &[Field],
-) -> Result<WithRows<JobDetails>, ApiError> {
+) -> Result<WithRows<JobParts>, ApiError> {
     let WithRows { index, rows, value } = read::read_job(view, id, fields);
     let scope = call.read_scope();
     let visible_job = value.and_then(|mut parts| {

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{ErrorBody, Patch, RerunJobsResponse, RerunResult, SubmitResult, full::RerunJobsRequest};
+use raftq_api::{ErrorBody, Patch, RerunJobsRequest, RerunJobsResponse, RerunResult, SubmitResult};
 use raftq_core::{
     DryRun, State,
     query::revisions,

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_api::{
+    ResultPage,
     endpoints::{LeasedPageQuery, PageQuery},
-    full::ResultPage,
 };
 use raftq_core::rows::RowReader;
 use raftq_raft::StateView;

@@ -1,9 +1,8 @@
 //! The routes of workflows: reading and summarizing a job's steps, and sending signals.
 
 use raftq_api::{
-    SignalRequest, StepPage, UniqueSignalRequest, WorkflowSummary,
+    JobAnswer, SignalRequest, StepPage, UniqueSignalRequest, UniqueSignalResponse, WorkflowSummary,
     endpoints::PageQuery,
-    full::{JobAnswer, UniqueSignalResponse},
 };
 use raftq_types::{
     applied::{CommandResponse, Delivery},

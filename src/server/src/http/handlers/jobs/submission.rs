@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{Submission, SubmitResult, command_directory, full::SubmitAnswer, long_commands, status_of};
+use raftq_api::{Submission, SubmitAnswer, SubmitResult, command_directory, long_commands, status_of};
 use raftq_core::rows::{RowReader, batches::BatchOwners};
 use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{

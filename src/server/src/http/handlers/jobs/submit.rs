@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Submission, decode_submission, full::SubmitAnswer, run_as};
+use raftq_api::{Submission, SubmitAnswer, decode_submission, run_as};
 use raftq_types::job::Origin;
 
 use super::{environments::store_environments, submission::propose, unique_keys};

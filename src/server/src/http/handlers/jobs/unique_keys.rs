@@ -9,7 +9,7 @@ use std::{
 };
 
 use raftq_api::{
-    Inherited, JobDetails, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part,
+    Inherited, JobParts, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part,
     legacy_inherited, whole_key,
 };
 use raftq_core::{
@@ -233,7 +233,7 @@ pub async fn report_differences(
 
         let compared = existing.into_iter().zip(snapshot.value).filter_map(|((at, mut new, id), parts)| {
             // A short job can finish between the submission and this read.
-            let has_just_finished = |parts: &JobDetails| parts.job.version.0 >= index;
+            let has_just_finished = |parts: &JobParts| parts.job.version.0 >= index;
             let mut parts = parts.or_else(|| read::read_finished_job(rows, id).filter(has_just_finished))?;
             let mut old = stored_spec(rows, id)?;
             if scope.as_ref().is_some_and(|scope| !scope.is_visible(rows, &mut parts)) {

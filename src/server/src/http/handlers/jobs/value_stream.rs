@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::stream;
-use raftq_api::{endpoints::ValueStreamQuery, full::StreamPage};
+use raftq_api::{StreamPage, endpoints::ValueStreamQuery};
 use raftq_raft::Consistency;
 use raftq_types::ids::JobId;
 use serde_json::json;

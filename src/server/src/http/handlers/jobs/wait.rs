@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use raftq_api::{
-    JobDetails, LogDoc, WAIT_MS_MAX,
+    Field, JobParts, JobRecord, LogDoc, WAIT_MS_MAX,
     endpoints::{ChangedJob, UnchangedJob, WaitQuery, WaitResponse},
-    full::{Field, JobRecord},
 };
 use raftq_core::rows::RowReader;
 use raftq_raft::{Consistency, StateView};
@@ -104,7 +103,7 @@ fn response(
     params: &WaitQuery,
     index: u64,
     rows: &dyn RowReader,
-    mut parts: JobDetails,
+    mut parts: JobParts,
     projection: &JobProjection,
 ) -> JsonResponse<WaitResponse<JobRecord>> {
     projection.redaction.load_and_redact(rows, &mut parts, &projection.fields);

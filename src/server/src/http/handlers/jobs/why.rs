@@ -1,6 +1,6 @@
 //! GET /v1/jobs/{id}/why: explains why a job is not running, or how the job finished.
 
-use raftq_api::full::{Field, WhyResponse};
+use raftq_api::{Field, WhyResponse};
 
 use super::read::find;
 use crate::{

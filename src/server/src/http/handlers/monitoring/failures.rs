@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use raftq_api::{FailureSelector, JobState, Times, endpoints::FailuresQuery, full::FailuresResponse};
+use raftq_api::{FailureSelector, FailuresResponse, JobState, Times, endpoints::FailuresQuery};
 
 use crate::{
     http::{

@@ -7,8 +7,7 @@ use std::time::Duration;
 use raftq_api::{
     GroupListResponse, GroupResetResponse, GroupView, Nothing, ReplaceMembersRequest, ReplaceMembersResponse,
     StartBatchRequest, StartBatchResponse, WAIT_MS_MAX,
-    endpoints::{GroupListQuery, GroupQuery},
-    full::{PlanRequest, PlanResponse},
+    endpoints::{GroupListQuery, GroupQuery, PlanRequest, PlanResponse},
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{

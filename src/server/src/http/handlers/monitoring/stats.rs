@@ -2,7 +2,7 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
-use raftq_api::{HistoryResponse, Nothing, ResetResponse, endpoints::HistoryQuery, full::StatsResponse};
+use raftq_api::{HistoryResponse, Nothing, ResetResponse, StatsResponse, endpoints::HistoryQuery};
 use raftq_types::command::Command;
 
 use crate::{

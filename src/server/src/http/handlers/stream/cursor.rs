@@ -3,7 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures::stream;
-use raftq_api::full::Field;
+use raftq_api::Field;
 use raftq_output::AttemptId;
 use raftq_raft::Consistency;
 use tokio::time::Instant;

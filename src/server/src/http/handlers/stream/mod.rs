@@ -15,7 +15,7 @@ use axum::{
     http::{HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use raftq_api::{ErrorBody, ErrorEnvelope, endpoints::StreamQuery, full::Field};
+use raftq_api::{ErrorBody, ErrorEnvelope, Field, endpoints::StreamQuery};
 use raftq_output::{AttemptId, Stream};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{

@@ -5,11 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{
-    Capabilities, ClaimRequest,
-    endpoints::WithdrawResponse,
-    full::{ClaimAnswer, ClaimedJob},
-};
+use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::WithdrawResponse};
 use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::http::HeaderMap;
-use raftq_api::{ClaimRequest, LeaseItem, OutputTail, decode_leases, full::LeasesAnswer};
+use raftq_api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
 use raftq_types::{
     applied::{CommandResponse, LeaseState},
     command::{self, Claim, Command},

@@ -10,7 +10,7 @@ pub mod stops;
 
 use raftq_api::{
     EvictRequest, EvictResponse, Nothing, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse,
-    WorkerRemovedResponse, WorkerRequest, decode, endpoints::WorkerPauseRequest, full::WorkerView, json::big_numbers,
+    WorkerRemovedResponse, WorkerRequest, WorkerView, decode, endpoints::WorkerPauseRequest, json::big_numbers,
 };
 use raftq_core::State;
 use raftq_raft::Consistency;

@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Instant};
 
-use raftq_api::{JobDetails, full::Field};
+use raftq_api::{Field, JobParts};
 use raftq_core::{
     State,
     query::{jobs::LiveJobFilter, read_budget},
@@ -64,7 +64,7 @@ impl JobSelector {
         start: IdCursor,
         limit: usize,
         fields: &[Field],
-    ) -> (Vec<JobDetails>, Option<JobId>) {
+    ) -> (Vec<JobParts>, Option<JobId>) {
         let ids_max = self.live_ids_max(limit);
         let jobs_max = if self.requires_scan() { usize::MAX } else { limit + 1 };
         let ids = self.live_ids(state, start, ids_max);
@@ -122,7 +122,7 @@ impl JobSelector {
         from: &RowKey,
         to: &RowKey,
         count_max: usize,
-    ) -> (Vec<JobDetails>, Option<JobId>) {
+    ) -> (Vec<JobParts>, Option<JobId>) {
         let mut jobs = Vec::new();
         let mut examined = 0;
         let mut reached = None;
@@ -149,7 +149,7 @@ impl JobSelector {
 pub(super) struct PageBuilder {
     start: IdCursor,
     /// By their rank.
-    jobs: BTreeMap<u64, JobDetails>,
+    jobs: BTreeMap<u64, JobParts>,
     /// The last ID up to which every source was read. Jobs after it may be missing.
     reached: Option<JobId>,
 }
@@ -164,7 +164,7 @@ impl PageBuilder {
         self.reached.is_some_and(|reached| self.start.rank(id) > self.start.rank(reached))
     }
 
-    pub(super) fn add(&mut self, jobs: Vec<JobDetails>, reached: Option<JobId>) {
+    pub(super) fn add(&mut self, jobs: Vec<JobParts>, reached: Option<JobId>) {
         let start = self.start;
         self.reached = self.reached.into_iter().chain(reached).min_by_key(|id| start.rank(*id));
         self.jobs.extend(jobs.into_iter().map(|parts| (start.rank(parts.job.id), parts)));
@@ -174,8 +174,8 @@ impl PageBuilder {
     pub(super) fn page(
         self,
         limit: usize,
-        mut fits: impl FnMut(&mut JobDetails) -> bool,
-    ) -> (Vec<JobDetails>, Option<JobId>) {
+        mut fits: impl FnMut(&mut JobParts) -> bool,
+    ) -> (Vec<JobParts>, Option<JobId>) {
         let mut page = Vec::new();
         let mut last = None;
         let until = Instant::now() + EXAMINE_TIME_MAX;

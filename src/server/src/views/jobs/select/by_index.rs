@@ -8,7 +8,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobDetails, Source, full::Field};
+use raftq_api::{Field, JobParts, Source};
 use raftq_core::{
     State,
     query::batches::ResultMembers,
@@ -100,7 +100,7 @@ impl JobSelector {
         Candidates { ids, reached }
     }
 
-    fn read_if_matching(&self, rows: &PinnedRows, id: JobId) -> Option<JobDetails> {
+    fn read_if_matching(&self, rows: &PinnedRows, id: JobId) -> Option<JobParts> {
         let mut parts = read::read_stored_job(rows, id)?;
         let is_hidden = parts.job.archived
             && !self.archived
@@ -182,7 +182,7 @@ impl IndexedSearch<'_> {
 }
 
 /// Adds the reasons why the jobs are waiting, computed from the current state.
-fn add_wait_reasons(view: &StateView, jobs: &mut [JobDetails], fields: &[Field]) {
+fn add_wait_reasons(view: &StateView, jobs: &mut [JobParts], fields: &[Field]) {
     let ids: Vec<JobId> = jobs.iter().map(|parts| parts.job.id).collect();
     let current = view.select(ids, |state, _, id| Some(read::read_live_job(state, id, fields)));
     for (parts, now) in jobs.iter_mut().zip(current) {

@@ -1,7 +1,7 @@
 //! Pages in claim order, which is by priority and then by submission. Jobs held by workers are included unless the
 //! client requests only unclaimed jobs.
 
-use raftq_api::{JobDetails, full::Field};
+use raftq_api::{Field, JobParts};
 use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
@@ -46,7 +46,7 @@ impl JobSelector {
         after: Option<PriorityCursor>,
         ids_max: usize,
         fields: &[Field],
-    ) -> Vec<(PriorityCursor, JobDetails)> {
+    ) -> Vec<(PriorityCursor, JobParts)> {
         if self.is_out_of_scope() {
             return Vec::new();
         }

@@ -1,6 +1,6 @@
 //! Reads the candidates for a page from the search index, if the selection has a name, a queue or a final status.
 
-use raftq_api::{JobDetails, full::Field};
+use raftq_api::{Field, JobParts};
 use raftq_core::{State, query::read_budget, rows::search::SearchTerm};
 use raftq_raft::PinnedRows;
 use raftq_types::{ids::JobId, job::Status};
@@ -33,7 +33,7 @@ impl JobSelector {
         start: IdCursor,
         limit: usize,
         fields: &[Field],
-    ) -> (Vec<JobDetails>, Option<JobId>) {
+    ) -> (Vec<JobParts>, Option<JobId>) {
         let next_live = |start: IdCursor| self.live_ids(state, start, 1).first().copied();
         let Some(first) = next_live(start) else { return (Vec::new(), None) };
         // The name index also contains finished jobs, so start at the first live job.
@@ -62,7 +62,7 @@ impl JobSelector {
         start: IdCursor,
         last: Option<JobId>,
         limit: usize,
-    ) -> (Vec<JobDetails>, Option<JobId>) {
+    ) -> (Vec<JobParts>, Option<JobId>) {
         let candidates_max = self.candidates_max(limit);
         let mut jobs = Vec::new();
         let reached = index_search::for_each_match(rows, start, self.finished_conditions(), |id| {

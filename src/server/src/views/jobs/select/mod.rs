@@ -18,7 +18,7 @@ mod selection;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftq_api::{Filter, JobDetails, Words, full::Field};
+use raftq_api::{Field, Filter, JobParts, Words};
 use raftq_core::{
     query::batches::ResultMembers,
     rows::{Row, RowKey, RowReader},
@@ -78,7 +78,7 @@ pub struct JobSelector {
 pub struct JobPage<C> {
     pub index: u64,
     pub rows: Arc<PinnedRows>,
-    pub jobs: Vec<JobDetails>,
+    pub jobs: Vec<JobParts>,
     /// The next page begins after this one. `None` if this was the last.
     pub next: Option<C>,
 }
@@ -137,7 +137,7 @@ pub type PriorityCursor = (Priority, JobId);
 
 /// Returns whether a failed job matches the words when its error is included, since lists show the error next to the
 /// command. Attempts are read only for failed jobs.
-fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
     // A job on hold shows the error of its last attempt too.
     if !matches!(parts.job.state(), JobState::Failed | JobState::Retrying | JobState::OnHold) {
         return false;
@@ -158,7 +158,7 @@ impl JobSelector {
     }
 
     /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
-    pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobDetails>]) {
+    pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobParts>]) {
         let Some(scope) = &self.scope else { return };
         for job in jobs {
             *job = job.take().and_then(|mut parts| scope.is_visible(rows, &mut parts).then_some(parts));
@@ -209,7 +209,7 @@ impl JobSelector {
         fields.iter().chain(filter).copied().collect()
     }
 
-    pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+    pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         self.matches_job(&parts.job)
             && self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, parts))
             && self.matches_spec(rows, parts)
@@ -231,7 +231,7 @@ impl JobSelector {
         is_wanted && queue && status && state && tenant && unique && worker
     }
 
-    fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+    fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         if self.name.is_none() && self.group.is_none() && self.indexes.is_none() && self.words.is_none() {
             return true;
         }
@@ -249,7 +249,7 @@ impl JobSelector {
             && self.words.as_ref().is_none_or(|words| words.fit(&spec) || matches_with_error(words, &spec, rows, parts))
     }
 
-    fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobDetails) -> bool {
+    fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         let Some(filter) = &self.filter else { return true };
         self.redaction.load_and_redact(rows, parts, filter.fields());
         let job = parts.select(filter.fields());

@@ -1,7 +1,7 @@
 //! Builds the text of `raftq why` for a job: what it waits for, how its last attempt ended, and what to do next.
 
 use raftq_api::{
-    JobDetails, JobId, StepStatus, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line,
+    JobId, JobParts, StepStatus, WaitCause, attempt_error_line, attempt_signal, spec::exec_args::format_command_line,
     summary_line,
 };
 use raftq_core::rows::{
@@ -23,7 +23,7 @@ const STEPS_LISTED_MAX: usize = 20;
 
 /// Returns the lines of the explanation. `parts` must include the job's wait reasons, attempts and `reasons` field.
 /// `successor` is the job that has replaced this job after a failure.
-pub fn explain(rows: &dyn RowReader, parts: &JobDetails, successor: Option<JobId>) -> Vec<String> {
+pub fn explain(rows: &dyn RowReader, parts: &JobParts, successor: Option<JobId>) -> Vec<String> {
     let job = &parts.job;
     let mut lines = describe_wait(parts);
     lines.extend(describe_stop_request(job));
@@ -51,7 +51,7 @@ pub fn explain(rows: &dyn RowReader, parts: &JobDetails, successor: Option<JobId
     lines
 }
 
-fn describe_wait(parts: &JobDetails) -> Vec<String> {
+fn describe_wait(parts: &JobParts) -> Vec<String> {
     if parts.job.lease_phase() == Some(LeasePhase::Prefetched) && parts.job.stop_request().is_none() {
         return vec!["the worker starts the job as soon as a slot is free".to_owned()];
     }
@@ -71,7 +71,7 @@ fn describe_wait(parts: &JobDetails) -> Vec<String> {
 }
 
 /// Describes what a workflow needs in order to continue.
-fn describe_workflow(parts: &JobDetails) -> Vec<String> {
+fn describe_workflow(parts: &JobParts) -> Vec<String> {
     let job = &parts.job;
     if let Some(continuation) = job.continued_as() {
         return vec![format!("the job has continued as job {continuation}; see `raftq why {continuation}`")];
@@ -129,7 +129,7 @@ fn describe_waits_during_backoff(rows: &dyn RowReader, job: &Job) -> Option<Stri
 }
 
 /// Lists the unread signals of a job that waits for a signal, so that the user can spot a misspelled name.
-fn describe_unread_signals(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
+fn describe_unread_signals(rows: &dyn RowReader, parts: &JobParts) -> Option<String> {
     if !parts.wait_reasons.iter().any(|reason| matches!(reason.cause, WaitCause::Signal { .. })) {
         return None;
     }
@@ -157,7 +157,7 @@ fn describe_stop_request(job: &Job) -> Vec<String> {
     [state.to_owned()].into_iter().chain(lease.holder.leader_term.is_none().then_some(eviction)).collect()
 }
 
-fn describe_last_attempt(parts: &JobDetails) -> Vec<String> {
+fn describe_last_attempt(parts: &JobParts) -> Vec<String> {
     let Some(attempt) = parts.last_attempt() else { return Vec::new() };
     let mut lines = vec![match attempt.fail_reason.as_deref() {
         None if parts.job.status() == Status::Success => "the last attempt succeeded".to_owned(),
@@ -206,7 +206,7 @@ fn describe_failure(attempt: &Attempt, reason: &str) -> String {
     }
 }
 
-fn next_step(rows: &dyn RowReader, parts: &JobDetails) -> Option<String> {
+fn next_step(rows: &dyn RowReader, parts: &JobParts) -> Option<String> {
     let job = &parts.job;
     let id = parts.job.id;
     Some(match job.replacement() {

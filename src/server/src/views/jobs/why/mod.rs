@@ -8,10 +8,7 @@ mod root_causes;
 
 use std::collections::BTreeMap;
 
-use raftq_api::{
-    Blocker, JobDetails, JobId, JobState, WaitCause,
-    full::{BlockerRecord, Field, WhyResponse},
-};
+use raftq_api::{Blocker, BlockerRecord, Field, JobId, JobParts, JobState, WaitCause, WhyResponse};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::job::Job;
 use serde_json::{Value, json};
@@ -79,7 +76,7 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
 
 /// Builds the explanation for a job that was read with [`Field::WaitReasons`]. The result is a [`WhyResponse`] with
 /// sorted fields.
-pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyContext, redaction: &Redaction) -> Value {
+pub fn explain_job(rows: &dyn RowReader, parts: &mut JobParts, context: WhyContext, redaction: &Redaction) -> Value {
     let WhyContext { buried, buried_states, obstacles, limit_holders, silence, successor, root_causes } = context;
     parts.blocked_by.extend(buried);
     parts.blocker_states.extend(buried_states);
@@ -112,7 +109,7 @@ pub fn explain_job(rows: &dyn RowReader, parts: &mut JobDetails, context: WhyCon
     json!(response)
 }
 
-fn blocker_view(parts: &JobDetails, blocker: &Blocker) -> BlockerRecord {
+fn blocker_view(parts: &JobParts, blocker: &Blocker) -> BlockerRecord {
     BlockerRecord {
         id: blocker.id,
         status: blocker.status.map(|status| status.0.into()),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use raftq_api::full::{Field, RootCauseView};
+use raftq_api::{Field, RootCauseView};
 use raftq_core::{State, rows::RowReader};
 use raftq_types::{
     ids::JobId,

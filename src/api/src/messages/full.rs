@@ -1,4 +1,0 @@
-//! A second path to the messages, until all callers import them from the root.
-
-pub use super::plan::*;
-pub use crate::*;
