@@ -45,6 +45,8 @@ mod script_args;
 mod tokens;
 #[cfg(test)]
 mod trace;
+#[cfg(test)]
+mod wait_text;
 
 use raftq_types::{
     applied::{ApplyResult, CommandResponse},
