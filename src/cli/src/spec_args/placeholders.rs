@@ -6,6 +6,8 @@ use std::fmt::Write;
 
 use raftq_api::near;
 
+use super::shell_text::LITERAL_BRACES;
+
 /// The prefix keeps a column such as `PATH` or `LD_PRELOAD` from changing how the command runs.
 pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
 pub(super) const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
@@ -56,9 +58,33 @@ pub fn unknown_name_warnings(text: &str, columns: &[String]) -> Vec<String> {
     words.map(|name| format!("the table has no column `{name}`, so `{{{name}}}` is used as written")).collect()
 }
 
-/// Returns whether shell text has the column's placeholder, other than as `\{NAME}`, `${NAME}` or `%{NAME}`.
-pub fn has_unescaped(text: &str, column: &str) -> bool {
-    braced_names(text).any(|(start, name)| name == column && !is_escaped(text, start))
+/// Rejects braces around a word that resembles a column.
+pub fn check_spelling(text: &str, columns: &[String]) -> Result<(), String> {
+    for name in unknown_names(text, columns) {
+        let suggestion = suggestion(name, columns);
+        if !suggestion.is_empty() {
+            return Err(format!("`{{{name}}}` names no column{suggestion} {LITERAL_BRACES}"));
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a placeholder in shell text in which none is replaced.
+pub fn check_no_placeholder(text: &str, columns: &[String]) -> Result<(), String> {
+    let is_placeholder =
+        |(start, name): &(usize, &str)| !is_escaped(text, *start) && columns.iter().any(|column| column == name);
+    let Some((_, name)) = braced_names(text).find(is_placeholder) else { return Ok(()) };
+    let variable = variable_name(name);
+    Err(format!("`{{{name}}}` is not replaced in this shell text; write \"${variable}\". {LITERAL_BRACES}"))
+}
+
+/// Rejects shell text that expands a column's variable that is not among the `known` ones.
+pub fn check_variables(text: &str, known: &[String]) -> Result<(), String> {
+    let Some(name) = required_variables(text).find(|name| known.iter().all(|known| known != name)) else {
+        return Ok(());
+    };
+    let suggestion = suggestion(name, known);
+    Err(format!("no column sets the variable `{name}`, so write `${{{name}:-}}` if it is optional{suggestion}"))
 }
 
 fn is_escaped(text: &str, brace: usize) -> bool {
@@ -71,7 +97,7 @@ pub fn has_word(text: &str, variable: &str) -> bool {
 }
 
 /// Returns the columns' variables that shell text expands without a default: `$NAME` or `${NAME}`.
-pub fn required_variables(text: &str) -> impl Iterator<Item = &str> {
+fn required_variables(text: &str) -> impl Iterator<Item = &str> {
     text.match_indices(VARIABLE_PREFIX).filter_map(|(start, _)| {
         let (before, rest) = text.split_at(start);
         let (name, after) = rest.split_at(rest.find(|char| !is_name_char(char)).unwrap_or(rest.len()));

@@ -7,7 +7,7 @@
 use super::placeholders::{self, SHELLS, Segment, variable_name};
 
 /// Ends each message that rejects braces.
-pub const LITERAL_BRACES: &str = r"For literal braces, write \{NAME} in --shell, or {''NAME} inside its single quotes";
+pub const LITERAL_BRACES: &str = r"For literal braces, write \{NAME} in shell text, or {''NAME} inside single quotes";
 
 /// Syntax that has its own rules for quotes, or that evaluates a value as arithmetic.
 const UNSUPPORTED_SYNTAX: [&str; 6] = ["`", "<<", "((", "[[", "$[", "$'"];

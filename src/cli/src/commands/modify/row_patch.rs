@@ -42,13 +42,10 @@ impl RowPatch {
 
     pub fn warnings(&self, jobs: &[JobRecord]) -> BTreeSet<String> {
         let columns = all_columns(jobs);
-        let (filled, shell) = self.texts();
+        let (filled, _) = self.texts();
         let mut warnings = BTreeSet::new();
         if filled.iter().any(|text| has_placeholder(text, &columns)) {
             warnings.extend(filled.iter().flat_map(|text| placeholders::unknown_name_warnings(text, &columns)));
-        }
-        if !columns.is_empty() {
-            warnings.extend(shell.iter().flat_map(|text| placeholders::shell_warnings(text, &columns)));
         }
         warnings
     }
@@ -76,6 +73,10 @@ impl RowPatch {
             return Err(format!("cannot edit the jobs: `{{{name}}}` matches none of their parameters{suggestion}"));
         }
 
+        if !columns.is_empty() {
+            self.check_references(&columns).map_err(|cause| format!("cannot edit the jobs: {cause}"))?;
+        }
+
         let mut patches = BTreeMap::new();
         for job in jobs {
             let patch = self.fill_for(&Parameters::of(job), &columns);
@@ -83,6 +84,16 @@ impl RowPatch {
         }
         let is_shared = self.requests.is_empty() && patches.values().all(|patch| patch.0 == self.fields);
         Ok((!is_shared).then_some(patches))
+    }
+
+    fn check_references(&self, columns: &[String]) -> Result<(), String> {
+        let (filled, shell) = self.texts();
+        let variables: Vec<String> = columns.iter().map(|column| placeholders::variable_name(column)).collect();
+        for text in &shell {
+            placeholders::check_no_placeholder(text, columns)?;
+            placeholders::check_variables(text, &variables)?;
+        }
+        filled.iter().chain(&shell).try_for_each(|text| placeholders::check_spelling(text, columns))
     }
 
     fn fill_for(&self, job: &Parameters, columns: &[String]) -> Result<EditRequest, String> {
@@ -205,9 +216,9 @@ mod tests {
 
     #[test]
     fn fill_patch_uses_each_jobs_parameters_outside_shell_text() {
-        let patch = json!({ "argv": ["sh", "-c", "{lr}", "{lr}"], "retries": "{n}", "stdout_file": "%a-{lr}" });
+        let patch = json!({ "argv": ["sh", "-c", "echo $0", "{lr}"], "retries": "{n}", "stdout_file": "%a-{lr}" });
         let jobs = json!([{ "id": 1, "index": 7, "params": { "lr": "5%", "n": "2" } }]);
-        let expected = json!({ "argv": ["sh", "-c", "{lr}", "5%"], "retries": 2, "stdout_file": "7-5%%" });
+        let expected = json!({ "argv": ["sh", "-c", "echo $0", "5%"], "retries": 2, "stdout_file": "7-5%%" });
         assert_eq!(fill(&patch, &jobs), Ok(Some(vec![expected])));
     }
 
@@ -218,6 +229,9 @@ mod tests {
         assert!(
             fill(&patch, &json!([{ "id": 1, "params": { "LR": 1 } }])).unwrap_err().ends_with("did you mean `LR`?")
         );
+        let in_shell_text = json!({ "argv": ["sh", "-c", "train {lr}"] });
+        let error = fill(&in_shell_text, &json!([{ "id": 1, "params": { "lr": 1 } }])).unwrap_err();
+        assert!(error.contains("$RAFTQ_PARAM_lr"), "{error}");
         let mixed = json!([{ "id": 1, "params": { "lr": 1 } }, { "id": 2 }]);
         assert_eq!(fill(&patch, &mixed).unwrap_err(), "cannot edit job 2: it has no parameter `lr`");
     }

@@ -1,10 +1,7 @@
 //! Rejects a command that would not receive the values that its author meant.
 
 use super::TableJobs;
-use crate::spec_args::{
-    placeholders::{self, has_placeholder, variable_name},
-    shell_text::LITERAL_BRACES,
-};
+use crate::spec_args::placeholders::{self, has_placeholder, variable_name};
 
 impl TableJobs {
     pub(super) fn check_references(&self) -> Result<(), String> {
@@ -12,46 +9,27 @@ impl TableJobs {
         if self.table.columns.is_empty() {
             return Ok(());
         }
-        self.check_spelling()?;
+        for text in self.filled_texts().chain(self.shell_text()) {
+            placeholders::check_spelling(text, &self.table.columns)?;
+        }
         self.check_shell_text()?;
         self.check_labels()?;
         self.check_short_rows()
     }
 
-    fn check_spelling(&self) -> Result<(), String> {
-        let columns = &self.table.columns;
-        let texts = self.filled_texts().chain(self.shell_text());
-        for name in texts.flat_map(|text| placeholders::unknown_names(text, columns)) {
-            let suggestion = placeholders::suggestion(name, columns);
-            if !suggestion.is_empty() {
-                return Err(format!("`{{{name}}}` names no column{suggestion} {LITERAL_BRACES}"));
-            }
-        }
-        Ok(())
-    }
-
     fn check_shell_text(&self) -> Result<(), String> {
         let Some(text) = self.shell_text() else { return Ok(()) };
         let spec = &self.template.spec;
+        let columns = &self.table.columns;
 
         // The placeholders of `--shell` have been replaced.
-        let is_literal = |column: &&String| spec.shell.is_none() && placeholders::has_unescaped(text, column);
-        if let Some(column) = self.table.columns.iter().find(is_literal) {
-            let variable = variable_name(column);
-            return Err(format!(
-                "`{{{column}}}` is not replaced in the text of `sh -c`; use --shell, or \"${variable}\". {LITERAL_BRACES}"
-            ));
+        if spec.shell.is_none() {
+            placeholders::check_no_placeholder(text, columns)?;
         }
 
-        let mut known: Vec<String> = self.table.columns.iter().map(|column| variable_name(column)).collect();
+        let mut known: Vec<String> = columns.iter().map(|column| variable_name(column)).collect();
         known.extend(spec.env.iter().flatten().map(|(name, _)| name.clone()));
-        match placeholders::required_variables(text).find(|variable| known.iter().all(|known| known != variable)) {
-            Some(variable) => Err(format!(
-                "no column sets the variable `{variable}`, so write `${{{variable}:-}}` if it is optional{}",
-                placeholders::suggestion(variable, &known)
-            )),
-            None => Ok(()),
-        }
+        placeholders::check_variables(text, &known)
     }
 
     fn check_labels(&self) -> Result<(), String> {
