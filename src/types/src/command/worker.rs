@@ -199,7 +199,7 @@ pub enum LeaseAction {
     },
     /// An action combined with another change to the job in the same step. Requires feature level 4.
     With(Box<LeaseAction>, LeaseActionModifier),
-    /// Like [`Self::Release`], to which the proposer converts this action below feature level 12.
+    /// Like [`Self::Release`], with a cause. Requires feature level 12.
     ReleaseWithCause {
         cause: ReleaseCause,
         delay_ms: u64,
