@@ -50,7 +50,7 @@ fn signal_and_cancel_continued_job_name_the_recipient() {
     assert_view(&cluster, "show 1", &["continued", "Continued as", "raftq show 3\n"]);
     assert_view(&cluster, "why 1", &["continued as job 2"]);
     assert!(piped(&cluster, "show 1").contains("continued_as\t2\n"));
-    piped_with_note(&cluster, "why 1", "continued as job 2");
+    assert!(piped(&cluster, "why 1").contains("continued as job 2"));
     assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t1\n"));
     assert!(bash(&cluster, "raftq results -q q").stderr.contains("no result for 1 of 1 job"));
 
@@ -92,7 +92,7 @@ fn change_first_job_of_chain_changes_the_last() {
 
     assert_eq!(piped_with_note(&cluster, "hold 1", note), "1\tburied\n");
     assert_eq!(piped_with_note(&cluster, "unhold 1", note), "1\tqueued\n");
-    assert!(piped(&cluster, "priority --name tally --to high").contains("\nchanged\t1\n"));
+    assert_eq!(piped(&cluster, "edit --name tally --priority high"), "3\tqueued\n");
     piped_with_note(&cluster, "edit 1 --set comment=edited", note);
     assert_eq!(session.job(3)["comment"], "edited");
 

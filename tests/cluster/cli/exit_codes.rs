@@ -70,7 +70,7 @@ fn status_reports_queue_without_free_slot() {
         client.post("/v1/jobs", &json!({"queue": "mail", "body": "x"})).ok();
     }
 
-    let busy = "the only slot of the workers of its queue is busy";
+    let busy = "the only slot is busy";
     assert!(!bash(&cluster, "raftq status --json").stdout.contains(busy));
 
     let claim = json!({"worker": {"id": "w"}, "queues": ["mail"], "start": true});

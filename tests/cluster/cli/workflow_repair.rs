@@ -49,7 +49,6 @@ fn retry_by_selection_skips_child_whose_parent_received_its_failure() {
     assert_view(&cluster, "show 2", &["then raftq show 1\n"]);
 
     piped_with_note(&cluster, "retry --state failed", "skipped 1 child job whose failure");
-    piped(&cluster, "kick --state failed");
     assert_eq!([1, 2].map(|id| session.status(id)), ["queued", "error"]);
     assert_eq!(piped(&cluster, "retry 2"), "2\tqueued\n");
 }
@@ -77,7 +76,8 @@ fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
     piped_with_note(&cluster, "retry 1 --from pack --dry-run", "without undoing them: pack, refund\n");
     assert_eq!(session.status(1), "buried");
 
-    for command in ["why 1", "show 1", "failures", "retry --failed --dry-run"] {
+    assert!(piped(&cluster, "why 1").contains("only replays the stored failure of step pack"));
+    for command in ["show 1", "failures", "retry --failed --dry-run"] {
         let stdout = piped_with_note(&cluster, command, "only replays the stored failure of step pack");
         assert!(!stdout.contains("--from"), "{command}: {stdout}");
     }

@@ -5,20 +5,22 @@ use serde_json::{Value, json};
 use crate::harness::{
     BINARY, Cluster, Session, bash,
     views::{assert_view, piped},
-    workflows::{claim_with_outcomes, suspend_workflow},
+    workflows::claim_with_outcomes,
 };
 
 /// Suspends job 1. Of its children, job 2 has succeeded, job 3 has failed, job 4 is on hold and job 5 is running.
 fn start_workflow(cluster: &Cluster) -> Session<'_> {
     let session = Session::new(cluster, "q");
     session.submit(&json!({"queue": "q", "kind": "album", "args": 1, "unique": "album"}));
-    let steps = json!([
-        {"name": "list", "type": "run", "result": ["a.jpg"], "wall_ms": 1500},
+    let grant = claim_with_outcomes(&session);
+    let list = json!({"name": "list", "type": "run", "result": ["a.jpg"], "wall_ms": 1500});
+    let recorded = session.lease_ok(grant.item("record", json!({"steps": [list]})));
+    let waits = json!([
         {"name": "resize", "type": "children", "jobs": vec![session.task(1); 4]},
         {"name": "cool-off", "type": "sleep", "ms": 18_000_000},
         {"name": "review", "type": "signal", "signal": "approval", "timeout_ms": 86_400_000},
     ]);
-    suspend_workflow(&session, &claim_with_outcomes(&session), &steps);
+    session.lease_ok(grant.item("suspend", json!({"since": recorded["steps"]["version"], "steps": waits})));
     session.succeed(&session.take(), json!(640));
     session.fail(&session.take(), "exception");
     piped(cluster, "hold 4");

@@ -125,7 +125,7 @@ impl Registration<'_> {
                 biased;
                 _ = heartbeat.tick() => {
                     if let Err(error) = self.renew().await {
-                        self.context.observer.note(&format!("cannot register this worker, so `raftq worker list` might not list it: {error}"));
+                        self.note_failure(&error);
                     } else if let Some(gpus) = unchecked_gpus.take() {
                         gpus.warn_about_overlap(self.context).await;
                     }
@@ -148,6 +148,19 @@ impl Registration<'_> {
                 }
             }
         }
+    }
+
+    fn note_failure(&self, error: &ClientError) {
+        // The first claim fails for the same invalid name, and ends the worker with that error.
+        if let ClientError::Refused(error) = error
+            && error.code == ErrorCode::Invalid
+            && error.details.get("field").is_some_and(|field| field == "queues" || field == "kinds")
+        {
+            return;
+        }
+        self.context
+            .observer
+            .note(&format!("cannot register this worker, so `raftq worker list` might not list it: {error}"));
     }
 
     async fn renew(&self) -> Result<(), ClientError> {
