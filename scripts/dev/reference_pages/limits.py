@@ -49,6 +49,9 @@ def page() -> str:
     for match in constants:
         name = match["name"]
         comment = " ".join(line.removeprefix("///").strip() for line in match["comment"].splitlines())
+        # Such a limit applies only to the replay of old log entries.
+        if "below feature level" in comment:
+            continue
         row = [f"`{name}`", format_value(name, value_of(name, expressions)), comment]
         (chunks if name.endswith("_CHUNK") or name.startswith("ENTRY_") else limits).append(row)
     header = ["Constant", "Value", "Notes"]

@@ -116,7 +116,7 @@ fn check_job_count(count: usize) -> Result<(), ApiError> {
     if count > JOBS_PER_REQUEST_MAX {
         let message = format!(
             "cannot rerun {count} jobs at once: the limit is {JOBS_PER_REQUEST_MAX}; rerun them in smaller selections, \
-             starting with the jobs that others depend on"
+             each with its dependents"
         );
         return Err(ApiError::new(ErrorCode::TooLarge, message));
     }
