@@ -51,6 +51,7 @@ pub mod metrics;
 pub mod output;
 pub mod process_table;
 pub mod responses;
+pub mod rust_client;
 pub mod supervisor;
 pub mod tls;
 pub mod tokens;

@@ -18,7 +18,6 @@ mod queue_wide;
 mod registry;
 mod resubmit;
 mod rust_client;
-mod rust_fixture;
 mod rust_inline;
 mod rust_interruptions;
 mod rust_steps;

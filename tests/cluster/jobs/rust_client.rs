@@ -9,7 +9,7 @@ use raftq_client::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::rust_fixture::{DEADLINE, HOUR, start_node};
+use crate::harness::rust_client::{DEADLINE, HOUR, start_node};
 
 #[derive(Serialize, Deserialize)]
 enum Step {

@@ -8,7 +8,7 @@ use raftq_client::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::rust_fixture::{Double, HOUR, doubler, drain, start_node};
+use crate::harness::rust_client::{Double, HOUR, doubler, drain, start_node};
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum Act {

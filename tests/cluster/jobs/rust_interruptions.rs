@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftq_client::{Failure, JobStatus, Task, Worker};
 use tokio::runtime::Handle;
 
-use super::rust_fixture::{DEADLINE, Double, HOUR, failure_of, run_during, start_node, until_logged};
+use crate::harness::rust_client::{DEADLINE, Double, HOUR, failure_of, run_during, start_node, until_logged};
 
 const SHORT: Duration = Duration::from_millis(1);
 const PARTIAL: u64 = 3;

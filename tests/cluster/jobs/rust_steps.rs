@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::to_raw_value};
 use tokio::sync::Notify;
 
-use super::rust_fixture::{Double, HOUR, doubler, drain, failure_of, log_of, run_during, start_node, statuses};
+use crate::harness::rust_client::{Double, HOUR, doubler, drain, failure_of, log_of, run_during, start_node, statuses};
 
 /// Its JSON lacks a required field.
 #[derive(Serialize, Deserialize)]

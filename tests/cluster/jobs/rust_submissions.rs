@@ -9,7 +9,7 @@ use raftq_client::{
 };
 use serde_json::json;
 
-use super::rust_fixture::{Double, HOUR, doubler, drain, run_during, start_node, statuses};
+use crate::harness::rust_client::{Double, HOUR, doubler, drain, run_during, start_node, statuses};
 
 /// Fails for zero, and runs one job at a time.
 fn picky_doubler(client: Client) -> Worker {

@@ -6,7 +6,7 @@ use raftq_client::{ClientError, Failure, JobFilter, Kind, NewJob, Task, Worker};
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::{Value, json};
 
-use super::rust_fixture::{HOUR, failure_of, run_during, start_node};
+use crate::harness::rust_client::{HOUR, failure_of, run_during, start_node};
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 struct Sample {

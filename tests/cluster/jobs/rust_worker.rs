@@ -11,7 +11,7 @@ use raftq_client::{Client, ClientError, Failure, JobStatus, NewJob, Next, Option
 use serde_json::json;
 use tokio::sync::Notify;
 
-use super::rust_fixture::{
+use crate::harness::rust_client::{
     DEADLINE, Double, HOUR, doubler, drain, failure_of, log_of, run_during, start_node, statuses, until_logged,
 };
 
@@ -156,9 +156,8 @@ async fn time_limit_with_handler_that_ignores_it_drops_future_after_grace_and_us
     drain(&node, &worker).await;
     assert_eq!(statuses(&node).await, [JobStatus::Delayed]);
 
-    node.advance(HOUR).await.unwrap();
-    drain(&node, &worker).await;
-    assert_eq!(failure_of(&job).await.reason.as_deref(), Some("time"));
+    node.advance(2 * HOUR).await.unwrap(); // The backoff has jitter.
+    assert_eq!(run_during(&worker, failure_of(&job)).await.reason.as_deref(), Some("time"));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use raftq_client::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::rust_fixture::{DEADLINE, start_node};
+use crate::harness::rust_client::{DEADLINE, start_node};
 
 const SHORT: Duration = Duration::from_millis(100);
 /// More than one page of results, and than one request of the waiter.

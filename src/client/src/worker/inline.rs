@@ -11,6 +11,9 @@ use super::{
 };
 use crate::Client;
 
+/// A job without a tenant belongs to its submitter, and the client of a test has no user.
+const DEFAULT_TENANT: &str = "anonymous";
+
 impl Worker {
     pub(crate) fn client(&self) -> &Client {
         &self.client
@@ -28,7 +31,7 @@ impl Worker {
             queue: spec.queue.as_deref().unwrap_or("default").to_owned(),
             meta: spec.meta.clone(),
             checkpoint: None,
-            tenant: spec.tenant.as_deref().map(Into::into),
+            tenant: Some(spec.tenant.as_deref().unwrap_or(DEFAULT_TENANT).to_owned()),
             failures: Some(0),
             retries: Some(spec.retries.unwrap_or(0)),
             scheduled_at: Some(submitted_at),

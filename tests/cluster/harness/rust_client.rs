@@ -6,7 +6,7 @@ use raftq_client::{Client, JobFailure, JobFilter, JobHandle, JobStatus, Kind, Wa
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tokio::time::{sleep, timeout};
 
-use crate::harness::BINARY;
+use super::BINARY;
 
 pub const HOUR: Duration = Duration::from_secs(3600);
 pub const DEADLINE: Duration = Duration::from_secs(120);
