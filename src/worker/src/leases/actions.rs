@@ -90,17 +90,6 @@ pub fn finish(report: &AttemptReport, remaining_updates: TaskUpdates, log_seq: u
     FinishCall { action, children: report.jobs.clone() }
 }
 
-/// Replaces [`release_unstarted`] for a queue that does not accept release causes. `reruns` is true if the job can be
-/// rerun after a lost attempt.
-///
-/// The queue normally treats an interruption as a release, which is not counted, but treats it as a lost attempt for a
-/// job that must not run twice. In that case the reason is `start_failed`, which the queue accepts five times in a row.
-pub fn unstarted_outcome(mut report: Box<command::FinishReport>, reruns: bool) -> LeaseAction {
-    report.facts.process_started = Some(false);
-    let reason = if reruns { FailureReason::Interrupted } else { FailureReason::StartFailed };
-    LeaseAction::Failure { fail_reason: reason.as_str().into(), retryable: Some(true), delay_ms: Some(0), report }
-}
-
 /// A success has no facts, which keeps its log entry small.
 fn failure_facts(report: &AttemptReport) -> AttemptFacts {
     match report.outcome {

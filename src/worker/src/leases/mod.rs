@@ -228,11 +228,6 @@ impl LeaseHolder {
         self.tasks.forget(lease);
     }
 
-    /// See [`LeaseTable::set_release_causes`].
-    pub fn set_release_causes(&mut self, are_accepted: bool) {
-        self.table.set_release_causes(are_accepted);
-    }
-
     /// See [`LeaseTable::grant`].
     pub fn grant(&mut self, grant: LeaseGrant) -> Option<HolderInstruction> {
         self.table.grant(grant)

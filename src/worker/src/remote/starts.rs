@@ -39,7 +39,7 @@ impl RemoteWorker<'_> {
     pub(super) fn take_grants(&mut self, leased_at: Boottime, jobs: Vec<ClaimedJob>, terms: ClaimTerms) {
         for (position, mut claimed) in (0..).zip(jobs) {
             claimed.started |= terms.starts_jobs;
-            let Some(mut grant) = task_input::to_grant(&claimed) else {
+            let Some(grant) = task_input::to_grant(&claimed) else {
                 let id = claimed.job.id;
                 self.context.observer.note(&format!("cannot run job {id}: the grant has no lease or no op"));
                 continue;
@@ -50,9 +50,6 @@ impl RemoteWorker<'_> {
             self.largest_first &= self.config.largest_first;
 
             let is_prefetched = position >= terms.slots;
-            // The cluster prefetches only jobs that can be rerun.
-            grant.reruns |= is_prefetched;
-
             let is_started = claimed.started;
             let requests = to_requests(&claimed.job.resources);
             let gpus = claimed.job.gpus.clone();

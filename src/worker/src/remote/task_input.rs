@@ -17,8 +17,6 @@ pub fn to_grant(claimed: &ClaimedJob) -> Option<LeaseGrant> {
         lease: claimed.lease?,
         attempt: op.attempts + u32::from(!claimed.started),
         needs: claimed.job.needs.unwrap_or_default().into(),
-        // The API does not report whether the job can be rerun.
-        reruns: false,
     })
 }
 

@@ -265,7 +265,7 @@ fn peer_file_checker<Q: QueueHandle>(queue: Q, write_result: ResultSerializer) -
         let queue = queue.clone();
         Box::pin(async move {
             // The task only supplies the paths and never runs, so it needs no real lease.
-            let grant = LeaseGrant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default(), reruns: true };
+            let grant = LeaseGrant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default() };
             let input = queue.with_state(|_, rows| TaskInput::read(rows, grant, write_result));
             let Some(task) = input.map(|input| input.into_task(grant, ClusterAccess::default())) else { return false };
 

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_types::{
     applied::{ClaimGrant, LeaseState},
-    command::{FinishReport, LeaseAction, ReleaseCause, facts::DiskClass},
+    command::{LeaseAction, facts::DiskClass},
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs},
 };
@@ -23,7 +23,7 @@ use super::{
     batch_limit::{REQUEST_CALLS_MAX, count_fitting_calls},
     rejection::{LeaseRejection, RejectionKind},
 };
-use crate::leases::actions::{release_unstarted, unstarted_outcome};
+use crate::leases::actions::release_unstarted;
 
 #[derive(Debug)]
 pub struct LeaseTable {
@@ -35,8 +35,6 @@ pub struct LeaseTable {
     /// The maximum number of calls in the next request. After an entire request is rejected, this shrinks until the
     /// invalid call is found.
     request_max: usize,
-    /// Whether the queue accepts a cause in a release.
-    release_causes: bool,
     /// The class of the heaviest call in the request that was just rejected ([`congestion`]).
     rejected_class: Option<DiskClass>,
     is_congested: bool,
@@ -51,7 +49,6 @@ impl Default for LeaseTable {
             outbox: Vec::new(),
             in_flight: Vec::new(),
             request_max: REQUEST_CALLS_MAX,
-            release_causes: true,
             rejected_class: None,
             is_congested: false,
             has_declined_all: false,
@@ -113,12 +110,10 @@ pub struct LeaseGrant {
     pub attempt: u32,
     /// The resources that the queue used to place the job: requested, learned or raised.
     pub needs: Needs,
-    /// Whether the job can be rerun after a lost attempt. False if the holder does not know.
-    pub reruns: bool,
 }
 
 impl LeaseGrant {
-    /// Creates a grant that assumes nothing about its job: it reserves no resources and does not rerun.
+    /// Creates a grant that reserves no resources.
     pub fn new(claimed: &ClaimGrant) -> Self {
         Self {
             job: claimed.job,
@@ -126,7 +121,6 @@ impl LeaseGrant {
             lease: claimed.lease,
             attempt: claimed.attempts,
             needs: Needs::default(),
-            reruns: false,
         }
     }
 }
@@ -203,11 +197,6 @@ impl LeaseTable {
         !self.outbox.is_empty()
     }
 
-    /// Sets whether the queue accepts a cause in a release.
-    pub fn set_release_causes(&mut self, are_accepted: bool) {
-        self.release_causes = are_accepted;
-    }
-
     /// Takes the waiting calls, as many as one request may carry. The table keeps them until [`Self::handle_response`],
     /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
     pub fn take_request(&mut self) -> Vec<LeaseCall> {
@@ -217,10 +206,6 @@ impl LeaseTable {
         let fitting_count = count_fitting_calls(&self.outbox[..eligible_count], self.request_max);
         let later_calls = self.outbox.split_off(fitting_count);
         self.in_flight = std::mem::replace(&mut self.outbox, later_calls);
-
-        if !self.release_causes {
-            self.replace_release_causes();
-        }
         self.in_flight.clone()
     }
 
@@ -433,17 +418,6 @@ impl LeaseTable {
             instructions.extend(state.stop.and_then(|signal| self.stop(state.grant.lease, signal)));
         }
         instructions
-    }
-
-    /// Rewrites the releases of unstarted jobs in the request, for a queue that does not accept their cause.
-    fn replace_release_causes(&mut self) {
-        for call in &mut self.in_flight {
-            if let LeaseAction::ReleaseWithCause { cause: ReleaseCause::Unstarted, reason, .. } = &mut call.action {
-                let report = Box::new(FinishReport { error: reason.take(), ..FinishReport::default() });
-                let reruns = self.entries.get(&call.lease).is_some_and(|entry| entry.grant.reruns);
-                call.action = unstarted_outcome(report, reruns);
-            }
-        }
     }
 
     fn entry_in_stage(&mut self, lease: LeaseId, stage: LeaseStage) -> Option<&mut LeaseEntry> {

@@ -8,7 +8,7 @@ const OK: Result<LeaseState, LeaseRejection> = Ok(LeaseState { cancel: None, lea
 
 fn grant(lease: u64) -> LeaseGrant {
     let needs = Needs { cores_milli: 100, ..Needs::default() };
-    LeaseGrant { job: JobId(lease), op: 0, lease: LeaseId(lease), attempt: 1, needs, reruns: true }
+    LeaseGrant { job: JobId(lease), op: 0, lease: LeaseId(lease), attempt: 1, needs }
 }
 
 fn state(lease: u64) -> GrantState {

@@ -541,9 +541,7 @@ fn accepted_claim(claimed: Result<ClaimGrant, Refusal>) -> Option<ClaimGrant> {
 /// been deleted requires no resources.
 fn to_grants(state: &State, claimed: &[ClaimGrant]) -> Vec<LeaseGrant> {
     let grant = |claimed: &ClaimGrant| match state.job(claimed.job) {
-        Some(job) => {
-            LeaseGrant { needs: state.needs(job), reruns: job.policy.rerun_on_loss, ..LeaseGrant::new(claimed) }
-        }
+        Some(job) => LeaseGrant { needs: state.needs(job), ..LeaseGrant::new(claimed) },
         None => LeaseGrant::new(claimed),
     };
     claimed.iter().map(grant).collect()
@@ -562,7 +560,6 @@ fn grant_state(state: &State, job: &Job, lease: &Lease) -> GrantState {
         lease: lease.id,
         attempt: job.ops[op].runs().attempts,
         needs: state.needs(job),
-        reruns: job.policy.rerun_on_loss,
     };
     let stop = match &job.ops[op].status {
         OpStatus::Canceling(_, signal) => Some(*signal),
