@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The deliberate breaks: a part of the difference as this test prints it, and the bold title of the entry in CHANGELOG.md.
-const BREAKS: &[(&str, &str)] = &[];
+const BREAKS: &[(&str, &str)] = &[("/checksum is gone", "The `checksum` of receipts and replays")];
 /// Documentation keywords, whose values may change.
 const TEXTS: [&str; 3] = ["description", "summary", "examples"];
 /// Validation keywords. A new constraint would reject requests that were written for an earlier release.

@@ -91,8 +91,8 @@ pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, Liven
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{
     ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
-    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
-    RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
+    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueView, RerunRequest,
+    RetryRequest, StatusName, parse_status, statuses_meant,
 };
 #[doc(hidden)]
 pub use messages::job_fields::FieldDisplay;
@@ -123,7 +123,7 @@ pub use messages::retention::{DeleteAfter, QueueRetentionView};
 pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
 #[doc(hidden)]
 pub use messages::schedule_runs::ScheduleRunView;
-pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
+pub use messages::settings::{LOSES_OUTPUT, PolicyRequest, PolicyView, WorkerRequest};
 #[doc(hidden)]
 pub use messages::signals::{SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};

@@ -1,6 +1,6 @@
 //! The response of GET /v1/cluster.
 //!
-//! Older nodes omit fields and newer nodes add names, so every field has a default, and roles and modes are strings.
+//! Other releases have other fields and names, so every field has a default, and roles and modes are strings.
 
 use std::collections::BTreeMap;
 

@@ -393,15 +393,7 @@ impl From<&settings::Pool> for PoolView {
     }
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct QueueRequest {
-    pub paused: bool,
-}
-
 /// Changes to a queue's settings. At least one field is required.
-///
-/// Nodes before feature level 4 accept only [`QueueRequest`].
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[allow(clippy::option_option, reason = "absent leaves a setting unchanged, and null removes the setting")]

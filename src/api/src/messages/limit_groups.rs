@@ -18,8 +18,6 @@ use super::settings::given;
 use crate::openapi::schema;
 
 /// Changes to a limit group. At least one field is required, and an absent field leaves its setting unchanged.
-///
-/// Nodes before feature level 11 accept only `max` ([`crate::LimitRequest`]).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[allow(clippy::option_option, reason = "absent leaves a setting unchanged, and null removes the setting")]
@@ -40,8 +38,6 @@ pub struct EditLimitRequest {
 }
 
 /// A limit group.
-///
-/// Extends [`crate::LimitView`] with the group's rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Limit"))]

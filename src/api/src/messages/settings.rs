@@ -23,23 +23,6 @@ use crate::{
     json::{self, object},
 };
 
-/// PUT /v1/limits/{name}; `null` removes the limit.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LimitRequest {
-    // Required: with a default, a request that forgets the field would remove the limit.
-    #[serde(deserialize_with = "Option::deserialize")]
-    pub max: Option<u32>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LimitView {
-    pub name: Arc<str>,
-    /// `null`: unlimited.
-    pub max: Option<u32>,
-    pub running: u32,
-}
-
 /// The cluster policy. In a request, an absent field leaves the setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

@@ -44,7 +44,7 @@ pub const OUTPUT_BYTES: &str = "raftq-output-bytes";
 /// Sent with lease calls to keep the jobs that a finish submits even if the queue is not accepting new jobs.
 pub const KEEP_JOBS: &str = "raftq-keep-jobs";
 
-/// The ID of the running job that sends a submission. This is a header because older nodes reject unknown fields.
+/// The ID of the running job that sends a submission.
 pub const PARENT_JOB: &str = "raftq-parent-job";
 
 /// The client's time zone, used to interpret filter values such as `yesterday` and `06:10`.
