@@ -76,12 +76,12 @@ def cpu_microseconds_per_job(cluster: Cluster, workload: str, jobs: int, prefix:
 
 
 def add_live_jobs(cluster: Cluster, count: int) -> None:
-    bench(cluster, f"submit --batch 1000 --in-flight 2 --total {count} --warm-up 0s --keep --without-keys")
+    bench(cluster, f"submit --per-request 1000 --in-flight 2 --total {count} --warm-up 0s --keep --without-keys")
 
 
 def add_archived_jobs(cluster: Cluster, count: int) -> None:
     before = count_archived_jobs(cluster)
-    bench(cluster, f"life --take-next --batch 200 --in-flight 4 --total {count} --warm-up 0s --keep")
+    bench(cluster, f"life --take-next --per-request 200 --in-flight 4 --total {count} --warm-up 0s --keep")
     run_raftq(cluster, "autoarchive all")
 
     archived = count_archived_jobs(cluster) - before

@@ -83,7 +83,7 @@ class SimulatedUsers:
         await asyncio.gather(*(self.scan({**count, "status": status}, COUNT_SECONDS_MAX) for status in COUNTED_STATUSES))
 
     async def list_jobs(self) -> None:
-        """Reads every match, like `raftq list` with --name, --status or --queue."""
+        """Reads every match, like `raftq list` with --name, --state or --queue."""
         await self.scan({**next(self.listings), "fields": ROW_FIELDS}, math.inf)
 
     async def read_output(self) -> None:
