@@ -648,7 +648,6 @@ export type Grant = {
       failures: number;
       wait_ms: number;
     }[];
-    checksum?: number;
     compensates_for?: string;
     compensations?: boolean;
     emitted?: number;
@@ -1002,7 +1001,6 @@ export type LeaseItem = {
   receipt?: {
     backoff?: string[];
     canceled?: boolean;
-    checksum?: number;
     compensating?: boolean;
     compensations?: string[];
     emitted?: number;
