@@ -55,7 +55,7 @@ pub fn write(data_dir: &Path, keyring: &Keyring) -> Result<(), TlsError> {
     let written = fs::create_dir_all(&directory)
         .and_then(|()| fs::set_permissions(&directory, Permissions::from_mode(DIRECTORY_MODE)))
         .and_then(|()| fs::File::open(data_dir)?.sync_all())
-        .and_then(|()| small_file::replace(&directory.join(FILE), &encode(keyring), small_file::PRIVATE_MODE));
+        .and_then(|()| small_file::replace(&directory.join(FILE), encode(keyring), small_file::PRIVATE_MODE));
     written.map_err(|error| TlsError::unwritable(&directory.join(FILE), error))
 }
 

@@ -48,13 +48,13 @@ struct Fixture {
 impl Effects {
     /// Returns how often the effect has happened.
     fn add(&self, name: &str) -> usize {
-        let mut all = self.0.lock().unwrap();
+        let mut all = self.0.lock().expect("no holder has panicked");
         all.push(name.to_owned());
         all.iter().filter(|other| *other == name).count()
     }
 
     fn list(&self) -> Vec<String> {
-        self.0.lock().unwrap().clone()
+        self.0.lock().expect("no holder has panicked").clone()
     }
 
     async fn step(&self, task: &Task, name: &str) -> Result<usize, StepError> {
@@ -81,26 +81,26 @@ impl Fixture {
         let effects = Effects::default();
         let shared = effects.clone();
         let worker = doubler(node.client()).slots(1).handle(move |Flow, task| handler(task, shared.clone()));
-        let job = node.client().submit(Flow).retries(1).backoff(backoff, backoff).await.unwrap();
+        let job = node.client().submit(Flow).retries(1).backoff(backoff, backoff).await.expect("the job is accepted");
         Self { node, worker, job, effects }
     }
 
     async fn run_until_suspended(&self) {
         drain(&self.node, &self.worker).await;
-        assert_eq!(self.job.info().await.unwrap().status, JobStatus::Blocked);
+        assert_eq!(self.job.info().await.expect("the job exists").status, JobStatus::Blocked);
     }
 
     async fn skip_wait(&self) {
         self.run_until_suspended().await;
-        self.node.advance(HOUR).await.unwrap();
+        self.node.advance(HOUR).await.expect("the clock advances");
     }
 
     async fn result(&self) -> Value {
-        run_during(&self.worker, self.job.wait()).await.unwrap()
+        run_during(&self.worker, self.job.wait()).await.expect("the job succeeds")
     }
 
     async fn assert_fails_with(&self, hint: &str) {
-        let error = run_during(&self.worker, failure_of(&self.job)).await.error.unwrap();
+        let error = run_during(&self.worker, failure_of(&self.job)).await.error.expect("a failure has an error");
         assert!(error.contains(hint), "{error}");
     }
 }

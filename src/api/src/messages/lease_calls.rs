@@ -53,7 +53,7 @@ impl LeaseCalls {
 #[serde(deny_unknown_fields)]
 struct LeaseCallsRequest {
     #[serde(default, deserialize_with = "object::short_list_or_absent")]
-    #[expect(clippy::vec_box)]
+    #[expect(clippy::vec_box, reason = "an item is large, and moves while it is decoded")]
     items: Vec<Box<LeaseItem>>,
     #[serde(default, deserialize_with = "object::optional")]
     claim: Option<ClaimRequest>,

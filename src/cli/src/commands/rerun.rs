@@ -75,8 +75,7 @@ pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
 }
 
 async fn print_forecast(context: &CliContext, ids: &[JobId]) -> CliResult {
-    let mut counts = BulkAnswer::default();
-    counts.matched = ids.len() as u64;
+    let mut counts = BulkAnswer { matched: ids.len() as u64, ..BulkAnswer::default() };
     let mut document = json!({ "matched": counts.matched });
 
     let mut accepted = 0;

@@ -31,7 +31,7 @@ impl JoinRecord {
 
     pub fn write(&self, credentials: &CredentialsDir) -> Result<(), crate::error::CliError> {
         let path = credentials.path().join(FILE);
-        small_file::replace(&path, &serde_json::json!(self).to_string(), small_file::PRIVATE_MODE)
+        small_file::replace(&path, serde_json::json!(self).to_string(), small_file::PRIVATE_MODE)
             .map_err(|error| super::credentials::file_error("write", &path, &error))
     }
 

@@ -152,16 +152,15 @@ impl Node {
     pub fn open(options: NodeOptions) -> BoxFuture<'static, Result<Self, OpenError>> {
         // An `async fn` is compiled in each crate that awaits it, and this one instantiates all of openraft.
         Box::pin(async {
+            if let Some(max) = options.level_max.get().filter(|max| *max < FeatureLevel::OLDEST_SERVED) {
+                return Err(OpenError::PinTooLow { max });
+            }
             let timer = PreciseTimer::new().map_err(|error| OpenError::Raft(error.to_string()))?;
             Self::open_components(options, timer).await
         })
     }
 
     async fn open_components(options: NodeOptions, timer: PreciseTimer) -> Result<Self, OpenError> {
-        if let Some(max) = options.level_max.get().filter(|max| *max < FeatureLevel::OLDEST_SERVED) {
-            return Err(OpenError::PinTooLow { max });
-        }
-
         let data = DataDir::new(&options.data_dir);
         let fatal_error = FatalErrorSlot::new();
         let storage = OpenedStorage::open_on_blocking_thread(data.clone(), &options, fatal_error.clone()).await?;
@@ -173,13 +172,9 @@ impl Node {
         let consensus = threads.consensus.handle().clone();
 
         let identity = Arc::new(Mutex::new(storage.stores.identity));
-        let snapshots = Arc::new(SnapshotManager::new(
-            data.clone(),
-            Arc::clone(&identity),
-            Arc::clone(&storage.replica),
-            storage.applier.clone(),
-            storage.stores.generation,
-        ));
+        let replica = Arc::clone(&storage.replica);
+        let (applier, generation) = (storage.applier.clone(), storage.stores.generation);
+        let snapshots = Arc::new(SnapshotManager::new(data.clone(), identity.clone(), replica, applier, generation));
         snapshots.remove_unfinished();
         let state_machine = StateMachine::new(
             Arc::clone(&storage.replica),

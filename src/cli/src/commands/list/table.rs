@@ -94,10 +94,8 @@ impl Layout {
         let mut fields = self.requested.clone();
         if self.has_standard_columns {
             fields.extend(FIELDS.iter().map(|field| field.name().to_owned()));
-        } else {
-            if self.has_column("status") {
-                fields.push("state".to_owned());
-            }
+        } else if self.has_column("status") {
+            fields.push("state".to_owned());
         }
         columns::api_fields(&fields).join(",")
     }

@@ -36,11 +36,12 @@ pub struct BackfillArgs {
 
 pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     let now = Clock::system().wall_ms();
-    let mut request = BackfillRequest::default();
-    request.from = args.from;
-    request.to = args.to.unwrap_or(now).min(now);
-    request.dry_run = args.dry_run;
-    request.missing = args.missing.then_some(true);
+    let request = BackfillRequest {
+        from: args.from,
+        to: args.to.unwrap_or(now).min(now),
+        dry_run: args.dry_run,
+        missing: args.missing.then_some(true),
+    };
     note_time_zone(context, &args.name, request).await;
     if !args.missing {
         note_kept_work(context, &args.name, request).await;

@@ -41,8 +41,7 @@ mod tests {
     #[test]
     fn queue_without_workers_warns_with_suggestion() {
         let pool = PoolView { queues: vec!["default".into(), "mail".into()], ..PoolView::default() };
-        let mut unserved = JobRecord::default();
-        unserved.wait_reasons = vec![WaitCause::NoWorker.into()];
+        let unserved = JobRecord { wait_reasons: vec![WaitCause::NoWorker.into()], ..JobRecord::default() };
         assert_eq!(
             unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: did you mean `default`?")

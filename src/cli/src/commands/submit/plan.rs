@@ -141,9 +141,7 @@ pub async fn read_dependents(
 ) -> Result<Vec<ExistingJob>, CliError> {
     let mut dependents = Vec::new();
     for ids in ids.chunks(ROWS_PER_REQUEST) {
-        let mut request = PlanRequest::default();
-        request.kind = Some(kind);
-        request.dependents_of = ids.to_vec();
+        let request = PlanRequest { kind: Some(kind), dependents_of: ids.to_vec(), ..PlanRequest::default() };
         dependents.extend(send(context, group, &request).await?.dependents);
     }
     dependents.sort_by_key(|job| job.id);
@@ -153,9 +151,7 @@ pub async fn read_dependents(
 
 /// Returns a row that looks up a unique key.
 pub fn version_of(key: impl Into<std::sync::Arc<str>>) -> RowVersion {
-    let mut version = RowVersion::default();
-    version.key = key.into();
-    version
+    RowVersion { key: key.into(), ..RowVersion::default() }
 }
 
 pub fn names_of(rows: &[RowVersion]) -> BatchNames<'_> {

@@ -41,8 +41,7 @@ impl Planner<'_> {
 
     fn replace_outdated(&self, changed_groups: &[Arc<str>], versions: &[RowVersion], rows: &mut [ComparedRow]) {
         // A new job at the start of the list stands for the earlier changes.
-        let mut earlier = RowVersion::default();
-        earlier.groups = changed_groups.to_vec();
+        let earlier = RowVersion { groups: changed_groups.to_vec(), ..RowVersion::default() };
         let jobs: Vec<BatchItem> = std::iter::once(&earlier).chain(versions).map(|row| self.outline(row)).collect();
         let lines: Vec<LineOutcome> =
             std::iter::once(LineOutcome::New).chain(rows.iter().map(ComparedRow::outcome)).collect();

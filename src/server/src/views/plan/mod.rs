@@ -100,14 +100,16 @@ impl<'a> Planner<'a> {
         self.compare_inputs(&request, &mut rows);
 
         let batch = self.table.batch.as_ref();
-        let mut response = PlanResponse::default();
-        response.rows = rows.into_iter().map(|row| row.plan).collect();
-        response.members = self.table.members;
-        response.deleted = batch.map_or(0, |batch| batch.deleted);
-        response.reset = batch.is_some_and(|batch| batch.is_reset);
-        response.has_owners = self.table.has_owners.then_some(true);
-        // A keyed job might list only its own rows, whose indexes therefore cannot start over.
-        response.in_run = (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true);
+        let mut response = PlanResponse {
+            rows: rows.into_iter().map(|row| row.plan).collect(),
+            members: self.table.members,
+            deleted: batch.map_or(0, |batch| batch.deleted),
+            reset: batch.is_some_and(|batch| batch.is_reset),
+            has_owners: self.table.has_owners.then_some(true),
+            // A keyed job might list only its own rows, whose indexes therefore cannot start over.
+            in_run: (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true),
+            ..PlanResponse::default()
+        };
 
         if let Some(run) = &self.table.other_run {
             let summary = self.view.step(|state, rows| state.schedule_run(rows, run.job));

@@ -1,6 +1,10 @@
 //! Tests of the table alone: its instructions to the holder, and the calls of the next request.
 
-use raftq_types::{command::FinishReport, job::Status, refusal::Refusal};
+use raftq_types::{
+    command::{FinishReport, ReleaseCause},
+    job::Status,
+    refusal::Refusal,
+};
 
 use super::*;
 

@@ -214,9 +214,7 @@ impl KeyedPlan {
     }
 
     fn request(&self) -> PlanRequest {
-        let mut request = PlanRequest::default();
-        request.kind = Some(self.list.kind);
-        request
+        PlanRequest { kind: Some(self.list.kind), ..PlanRequest::default() }
     }
 
     /// `first` has the facts about the batch of the first group.

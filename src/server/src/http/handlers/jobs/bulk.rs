@@ -110,9 +110,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
             add_state(&call, job).await;
         }
 
-        let mut response = NamedAnswer::default();
-        response.counts = answer;
-        response.results = results;
+        let response = NamedAnswer { counts: answer, results };
         return Ok(JsonResponse::json(&response).at_index(index));
     }
     Ok(JsonResponse::equivalent(&answer).at_index(index))

@@ -89,8 +89,7 @@ impl SubmittedJobs {
         unique_keys::report_differences(call, index, keyed_specs, &mut results).await;
         limits.report(call, index, &mut results).await;
 
-        let mut response = SubmitAnswer::default();
-        response.failed_holders = failed_holders;
+        let mut response = SubmitAnswer { failed_holders, ..SubmitAnswer::default() };
         if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
             warnings.extend(pool_warnings(call, index, &long_command_queues).await.unwrap_or_default());
         }

@@ -65,12 +65,10 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     // A worker counts its leases from when it sent the request, so it must learn how much of that time was waiting.
     let waited_ms = if is_long_poll { waited_ms(&call, &attempt, arrived_at).await? } else { None };
     let named_ids = offer.claim.wanted.ids().to_vec();
-    reply_with(&call, attempt.index, named_ids, attempt.grants, 0, move |jobs, capabilities| {
-        let mut response = ClaimAnswer::default();
-        response.jobs = jobs;
-        response.waited_ms = waited_ms;
-        response.capabilities = capabilities;
-        response
+    reply_with(&call, attempt.index, named_ids, attempt.grants, 0, move |jobs, capabilities| ClaimAnswer {
+        jobs,
+        waited_ms,
+        capabilities,
     })
     .await
 }

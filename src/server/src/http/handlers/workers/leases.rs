@@ -62,12 +62,10 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
 
     let results = results.into_iter().map(Into::into).collect();
     let results = record_results::complete(&call, committed.index, records, results).await?;
-    reply_with(&call, committed.index, named_ids, claimed, results.len(), move |jobs, capabilities| {
-        let mut response = LeasesAnswer::default();
-        response.results = results;
-        response.jobs = jobs;
-        response.capabilities = capabilities;
-        response
+    reply_with(&call, committed.index, named_ids, claimed, results.len(), move |jobs, capabilities| LeasesAnswer {
+        results,
+        jobs,
+        capabilities,
     })
     .await
 }
