@@ -67,8 +67,11 @@ fn renew_and_rotate_under_load_fails_no_request() {
     assert!(outdated.stderr.contains("not signed by any CA"), "{outdated:?}");
 
     // A worker that is offline stops a rotation before the old CAs are given up.
+    // The pause keeps it from dying with a job of the load, which would then wait for the lease to expire.
+    cluster.run("raftq pause default --wait");
     let late = cluster.json("$(raftq cluster join-command --worker) --json --dir w2");
     cluster.kill("w2");
+    cluster.run("raftq resume default");
     let late = late["token"].as_str().unwrap();
     cluster.run(prepare);
     let waiting = cluster.shell(&finish.replace("--finish", "--finish --timeout 1s")).run();

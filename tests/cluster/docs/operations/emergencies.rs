@@ -279,7 +279,7 @@ fn request_that_panics_on_two_versions_is_skipped_manually() {
     assert!(session.claim().is_none());
     for (command, expected_text) in [
         (status, format!("Postponed after an internal error: job {stuck}.")),
-        (format!("{why} {stuck}"), "raftq itself fails on it, and tries again later".to_owned()),
+        (format!("{why} {stuck}"), "postponed after an internal error".to_owned()),
     ] {
         let stdout = run_example(&cluster, &command).stdout;
         let stdout = stdout.split_whitespace().collect::<Vec<_>>().join(" ");

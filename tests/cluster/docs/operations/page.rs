@@ -3,7 +3,7 @@
 use crate::harness::docs::operations::{PAGES, commands_below, read_page};
 
 /// The sections whose commands are covered by other tests.
-const ELSEWHERE: [(&str, &str); 15] = [
+const ELSEWHERE: [(&str, &str); 16] = [
     ("Three machines from scratch", "tests/cluster/security/deployment.rs"),
     ("Add or replace machines", "tests/cluster/security/deployment.rs"),
     ("Connect applications", "tests/cluster/security/deployment.rs"),
@@ -18,6 +18,7 @@ const ELSEWHERE: [(&str, &str); 15] = [
     ("Effects of a restore", "tests/cluster/admin/backup.rs"),
     ("Rolling upgrade", "tests/cluster/upgrade/rolling.rs"),
     ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
+    ("Upgrade from 0.14.0 or earlier", "tests/cluster/upgrade/busy_clusters.rs"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),
 ];
 
