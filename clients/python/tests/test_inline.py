@@ -80,6 +80,11 @@ def test_option_with_an_effect_is_rejected_before_the_call(
     assert not jobs
 
 
+def test_job_above_the_size_limit_is_rejected(client: raftq.Client) -> None:
+    with client.testing(run=False), pytest.raises(NotImplementedError, match=f"1 MiB {NEEDS_NODE}"):
+        client.submit(kind="act", args="x" * 1_500_000)
+
+
 HANDLERS: dict[str, Callable[[raftq.Task], object]] = {
     "step": lambda task: task.step("a", int),
     "sleep": lambda task: task.sleep("a", 0),

@@ -35,8 +35,9 @@ INERT_FIELDS = frozenset(
     }
 )
 DEFAULTS: Fields = {"queue": "default", "priority": 0, "retries": 0, **dict.fromkeys(("name", "meta", "checkpoint", "progress"))}
-#: A node applies its size limits only above this size.
-BYTES_MAX = 2 << 20
+#: A node applies its size limits only above these sizes.
+SPEC_BYTES_MAX = 1 << 20
+RESULT_BYTES_MAX = 2 << 20
 JOB_PATH = re.compile(r"/v1/jobs/(\d+)(/wait\?.*)?")
 
 
@@ -76,8 +77,8 @@ class InlineMode:
                 if not body.get("atomic", True):
                     self.reject(f"submit part of a batch with the unknown field {unknown[0]}")
                 raise Invalid(": ".join(unknown), {"field": unknown[0]})
-            if len(to_json(spec)) > BYTES_MAX:
-                self.reject("submit a job of more than 2 MiB")
+            if len(to_json(spec)) > SPEC_BYTES_MAX:
+                self.reject("submit a job of more than 1 MiB")
             if self._handler(spec) and (option := _active_option(spec)):
                 self.reject("run a chain" if option == "ops" else f"run a job with the option {option}")
 
@@ -201,7 +202,7 @@ def _further_effect(task: _InlineTask, fields: Fields) -> str | None:
         "delay the limit group of": "delay_limit" in outcome,
         "submit the follow-up jobs of": "jobs" in outcome,
         "delete": "remove" in outcome,
-        "store the large result of": len(to_json(outcome.get("result"))) > BYTES_MAX,
+        "store the large result of": len(to_json(outcome.get("result"))) > RESULT_BYTES_MAX,
     }
     return next((effect for effect, applies in effects.items() if applies), None)
 
