@@ -104,7 +104,12 @@ mod tests {
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         stream.read_exact(&mut body).await.unwrap();
-        let policy = json!({ "live_jobs_max": LIVE_JOBS_DEFAULT, "bury_impossible": true, "pool_timeout_ms": 0 });
+        let policy = json!({
+            "live_jobs_max": LIVE_JOBS_DEFAULT,
+            "bury_impossible": true,
+            "pool_timeout_ms": 0,
+            "limit_delay_max_ms": 0,
+        });
         let response =
             format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\nconnection: close\r\n\r\n{policy}");
         stream.write_all(response.as_bytes()).await.unwrap();

@@ -140,12 +140,12 @@ mod tests {
             (job("success", json!([{ "exit_code": 0 }])), 0),
             (job("buried", json!([{ "exit_code": 1 }, { "exit_code": 77 }])), 77),
             (job("error", json!([{ "exit_code": null, "fail_reason": "signal" }])), 1),
-            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }])), 137),
-            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 40 (real-time)" }])), 168),
-            (job("buried", json!([{ "fail_reason": "signal", "error": "ended by signal 200" }])), 1),
-            (job("canceled", json!([{ "fail_reason": "killed", "error": "ended by signal 15" }])), 143),
+            (job("buried", json!([{ "fail_reason": "signal", "signal": 9 }])), 137),
+            (job("buried", json!([{ "fail_reason": "signal", "signal": 40 }])), 168),
+            (job("buried", json!([{ "fail_reason": "signal", "signal": 200 }])), 1),
+            (job("canceled", json!([{ "fail_reason": "killed", "signal": 15 }])), 143),
             (job("buried", json!([{ "fail_reason": "ram", "error": "the machine ran short of memory" }])), 137),
-            (job("buried", json!([{ "fail_reason": "time", "error": "ended by signal 15" }])), 124),
+            (job("buried", json!([{ "fail_reason": "time", "signal": 15 }])), 124),
             (job("buried", json!([{ "fail_reason": "time", "exit_code": 0 }])), 124),
             (job("buried", json!([{ "fail_reason": "lost_contact" }])), 1),
             (job("canceled", json!([])), 1),
@@ -191,7 +191,7 @@ mod tests {
             describe_with_status(&job("success", json!([{ "exit_code": 0 }])), "succeeded"),
             "job 17: succeeded"
         );
-        let killed = job("error", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }]));
+        let killed = job("error", json!([{ "fail_reason": "signal", "signal": 9 }]));
         assert_eq!(describe_with_status(&killed, "failed"), "job 17: failed (signal 9)");
     }
 
