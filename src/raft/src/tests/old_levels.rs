@@ -39,7 +39,10 @@ async fn old_cluster(size: u64) -> TestCluster {
     let clocks = EntryClocks { cluster: ClusterMs(1), wall: WallMs(leader.clock().wall_ms()) };
     let entry = QueueEntry { clocks, leader_term: leader.leader_term().unwrap(), requests: vec![submit(10)] };
     for body in [EntryBody::FeatureLevel(OLD), EntryBody::Queue(entry)] {
-        leader.core().raft.client_write(EntryPayload::new(body)).await.unwrap();
+        // A new leader rejects writes, without appending them, until a majority has confirmed its lease.
+        let payload = EntryPayload::new(body);
+        let write = async || leader.core().raft.client_write(payload.clone()).await.is_ok();
+        wait_until("the leader accepts the entry", write).await;
     }
 
     wait_until("all members have the job", async || cluster.running().all(has_old_job)).await;
