@@ -89,8 +89,14 @@ class Terminal:
         assert SUMMARY.findall(self.last_notes) == plan, self.take_transcript()
 
     def results(self, *selection: str) -> list[str]:
-        """Returns the sorted results, with the status in place of a result that is missing."""
-        entries = map(json.loads, self.run("results", *selection, exit_codes=(0, 1)).splitlines())
+        return self._sorted_results("results", *selection)
+
+    def inputs(self, job: str) -> list[str]:
+        return self._sorted_results("inputs", job)
+
+    def _sorted_results(self, *command: str) -> list[str]:
+        """A job without a result has its status in its place."""
+        entries = map(json.loads, self.run(*command, exit_codes=(0, 1)).splitlines())
         return sorted(str(entry.get("result", entry["status"])) for entry in entries)
 
     def wait_until_idle(self) -> None:

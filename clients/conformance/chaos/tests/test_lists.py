@@ -32,7 +32,7 @@ def missed_by_last_callback(terminal, lists, part_size):
         (callback,) = submit(terminal, jobs(terminal, 1, depends=[[f"group:{terminal.name}", ["success"]]]))
         terminal.echo_queued_jobs()
 
-    results = terminal.results(str(callback))
+    results = terminal.inputs(str(callback))
     assert len(results) == len(set(results)), terminal.take_transcript()
     return len(set(map(str, lists[-1])) - set(results))
 

@@ -54,7 +54,7 @@ def run_script(terminal, stages, choices):
         command = stage.command()
         flags = ["--prune", "--per-request", choices.choice(["1", "1000"])]
         if "--file" not in command.arguments:
-            flags += ["--on-failure", choices.choice(["bury", "error"])]
+            flags += ["--on-failure", choices.choice(["keep", "finish"])]
         terminal.run("submit", *flags, *command.arguments, stdin=command.stdin, exit_codes=command.exit_codes)
 
 

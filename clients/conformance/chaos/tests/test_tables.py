@@ -101,7 +101,7 @@ class Sheet:
 
         # A callback ends the batch, which the next submission must continue.
         if self.choices.random() < 0.5:
-            outcomes["a callback's inputs"] = self.terminal.results(self.add_callback())
+            outcomes["a callback's inputs"] = self.terminal.inputs(self.add_callback())
         self.require(outcomes)
 
     def require(self, outcomes):
@@ -199,7 +199,7 @@ def correct_key_before_pruning(sheet):
     sheet.run(options=KEYED)
 
     sheet.run()
-    sheet.require({"expected": sheet.expected(), "the waiting callback's inputs": sheet.terminal.results(callback)})
+    sheet.require({"expected": sheet.expected(), "the waiting callback's inputs": sheet.terminal.inputs(callback)})
 
 
 def correct_failure_before_callback(sheet):
@@ -209,13 +209,13 @@ def correct_failure_before_callback(sheet):
     callback = sheet.add_callback()
     sheet.rows[sample] = sheet.fresh()
     sheet.run()
-    sheet.require({"expected": sheet.expected(), "the waiting callback's inputs": sheet.terminal.results(callback)})
+    sheet.require({"expected": sheet.expected(), "the waiting callback's inputs": sheet.terminal.inputs(callback)})
 
 
 def fix_command_or_outage(sheet):
     sheet.file("outage").touch()
     sheet.version = sheet.fresh()
-    sheet.run(options=[*COMPLETE, "--on-failure", sheet.choices.choice(["bury", "error"])])
+    sheet.run(options=[*COMPLETE, "--on-failure", sheet.choices.choice(["keep", "finish"])])
     sheet.file("outage").unlink()
     sheet.version = sheet.choices.choice([sheet.version, sheet.fresh()])
     sheet.run()
