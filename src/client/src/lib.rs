@@ -434,6 +434,7 @@ impl Client {
                     self.shared.record_token_expiry(&answer);
                     return Ok(answer);
                 }
+                RetryDecision::Oversized => return Err(retry_state.oversized_error(&node)),
                 RetryDecision::Rejected(rejection) => {
                     self.shared.nodes.mark_served(&node);
 

@@ -13,13 +13,15 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::{Client, Options};
+use crate::{Client, Options, raw::RESPONSE_BYTES_MAX};
 
 pub const LATER: Duration = Duration::from_secs(20);
 
 /// What a scripted node does with one request.
 pub enum ScriptedReply {
     Respond(u16, Value),
+    /// Responds with more than a client reads.
+    Oversized,
     /// 307 to another node.
     Redirect(String),
     /// Reads the request and closes the connection.
@@ -88,6 +90,7 @@ async fn converse(mut stream: TcpStream, script: Script, received_requests: Arc<
         let (status, location, body) = match reply {
             ScriptedReply::Respond(status, body) => (status, String::new(), body.to_string()),
             ScriptedReply::Redirect(to) => (307, format!("location: http://{to}/v1/jobs\r\n"), "{}".into()),
+            ScriptedReply::Oversized => (200, String::new(), " ".repeat(RESPONSE_BYTES_MAX + 1)),
             ScriptedReply::Drop => return,
             ScriptedReply::Hang => return std::future::pending().await,
         };

@@ -24,6 +24,8 @@ pub(super) enum RetryDecision {
     /// Retry the request after a backoff.
     Retry(RetryReason),
     Rejected(ErrorBody),
+    /// The response is too large to read.
+    Oversized,
 }
 
 /// The reason for a retry.
@@ -74,6 +76,7 @@ pub(super) fn decide(call: &Call, outcome: Result<Answer, TransportError>) -> Re
         Err(TransportError::NotSent(cause)) => RetryDecision::Retry(RetryReason::NotSent(cause)),
         Err(TransportError::Lost(cause)) => RetryDecision::Retry(RetryReason::Lost(cause)),
         Err(TransportError::Silent) => RetryDecision::Retry(RetryReason::Silent),
+        Err(TransportError::Oversized) => RetryDecision::Oversized,
         Ok(answer) if answer.status.is_success() && is_foreign_page(&answer.headers) => decide_foreign(answer.status),
         Ok(answer) if answer.status.is_success() => RetryDecision::Done(answer),
         Ok(answer) if answer.status == StatusCode::TEMPORARY_REDIRECT => decide_redirect(&answer),

@@ -16,6 +16,7 @@ use super::{
     Call, ClientError, ClientInner,
     call::AttemptHeaders,
     retry::{self, RetryDecision},
+    transport::oversized_message,
 };
 
 /// The state of one call over all its attempts.
@@ -136,6 +137,12 @@ impl<'a> RetryState<'a> {
             }
             _ => ClientError::Refused(refused),
         }
+    }
+
+    /// Ends a call whose response is too large to read. A write has probably been applied.
+    pub fn oversized_error(&mut self, node: &Authority) -> ClientError {
+        self.maybe_done |= self.call.is_write();
+        self.protocol_error(node, oversized_message())
     }
 
     fn protocol_error(&self, node: &Authority, message: String) -> ClientError {

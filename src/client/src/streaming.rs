@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use super::{
     Call, Client, ClientError, RetryState,
     retry::{self, RetryDecision},
-    transport::{Answer, Body, TransportError, root_cause},
+    transport::{Answer, Body, TransportError, oversized_message, root_cause},
 };
 
 /// The connection is considered broken if a node stalls for this long in the middle of a response.
@@ -98,6 +98,7 @@ impl Client {
                     retry_state.record_redirect().await?;
                 }
                 RetryDecision::Rejected(error) => return Err(ClientError::Refused(error)),
+                RetryDecision::Oversized => return Err(retry_state.oversized_error(&node)),
                 RetryDecision::Done(_) => {
                     let message = "an answer in place of a stream".to_owned();
                     return Err(ClientError::Protocol { server: node.to_string(), message });
@@ -153,6 +154,7 @@ impl Client {
             }
             Err(TransportError::NotSent(cause)) => Err(ClientError::Unreachable { servers: node.to_string(), cause }),
             Err(TransportError::Lost(cause)) => Err(unknown(cause)),
+            Err(TransportError::Oversized) => Err(unknown(oversized_message())),
             Err(TransportError::Silent) => Err(unknown(retry::RetryReason::Silent.to_string())),
         }
     }

@@ -54,6 +54,19 @@ async fn wait_for_many_jobs_shares_one_request_and_outlasts_outage() {
 }
 
 #[tokio::test]
+async fn oversized_response_ends_the_call_without_a_retry() {
+    let node = MockNode::start_with(|_| ScriptedReply::Oversized).await;
+    let client = client(&[&node]);
+
+    let read = client.call(read(LATER)).await;
+    let write = client.call(write(LATER)).await;
+
+    assert!(matches!(read, Err(ClientError::Protocol { .. })), "{:?}", read.err());
+    assert!(matches!(write, Err(ClientError::OutcomeUnknown { .. })), "{:?}", write.err());
+    assert_eq!(node.received_requests().len(), 2);
+}
+
+#[tokio::test]
 async fn redirect_is_followed_with_the_same_key_and_remembered() {
     let leader = MockNode::start([
         ScriptedReply::Respond(200, json!({ "n": 1 })),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use http_body_util::{BodyExt, Limited, combinators::UnsyncBoxBody};
+use http_body_util::{BodyExt, LengthLimitError, Limited, combinators::UnsyncBoxBody};
 use hyper::{HeaderMap, Request, Response, StatusCode, body::Incoming, http::Extensions};
 use hyper_util::{
     client::legacy::{Client as Pool, connect::CaptureConnection},
@@ -40,6 +40,7 @@ impl Answer {
         let (parts, body) = response.into_parts();
         match tokio::time::timeout_at(end, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => Ok(Self { status: parts.status, headers: parts.headers, body: body.to_bytes() }),
+            Ok(Err(error)) if error.is::<LengthLimitError>() => Err(TransportError::Oversized),
             Ok(Err(error)) => Err(TransportError::Lost(format!("the answer broke off: {error}"))),
             Err(_) => Err(TransportError::Silent),
         }
@@ -65,6 +66,8 @@ pub(super) enum TransportError {
     Lost(String),
     /// The time ran out. The node may have received the request.
     Silent,
+    /// The response exceeds [`RESPONSE_BYTES_MAX`], as the response to a retry would.
+    Oversized,
 }
 
 /// What a request carries: bytes in memory, or a file as it is read.
@@ -126,6 +129,10 @@ impl Connections {
     fn pool(&self) -> MutexGuard<'_, Pool<Connector, Body>> {
         self.pool.lock().expect("no holder of this lock panics")
     }
+}
+
+pub(super) fn oversized_message() -> String {
+    format!("the response exceeds {} MiB; request fewer jobs or fields", RESPONSE_BYTES_MAX >> 20)
 }
 
 fn new_pool(connector: Connector) -> Pool<Connector, Body> {
