@@ -48,8 +48,8 @@ export async function scanJobs(params, { maxJobs = Infinity, maxMs = Infinity } 
 export async function fetchJobs(ids, fields, selection = {}) {
   const jobs = [];
   for (const batch of batches(ids)) {
-    const page = await fetchPage({ ...selection, ids: batch.join(), archived: true, fields });
-    jobs.push(...page.jobs.filter((job) => !job.missing));
+    const page = await scanJobs({ ...selection, ids: batch.join(), archived: true, fields });
+    jobs.push(...page.jobs);
   }
   return jobs;
 }

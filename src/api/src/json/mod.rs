@@ -13,6 +13,8 @@ pub(crate) mod lossy_text;
 pub mod number;
 pub mod object;
 pub mod raw;
+#[doc(hidden)]
+pub mod size;
 pub mod suggest;
 pub(crate) mod unknown_fields;
 

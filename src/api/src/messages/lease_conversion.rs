@@ -22,6 +22,9 @@ use crate::{
     plain_text::to_single_line,
 };
 
+/// Each entry is a row, and a touch is never postponed. The Python client sends up to 1 MiB of lines, which is fewer.
+const LOG_ENTRIES_MAX: usize = 100_000;
+
 impl LeasesRequest {
     pub fn items_into_queue(items: Vec<LeaseItem>) -> Result<Vec<command::LeaseItem>, Refusal> {
         let converted = items
@@ -41,6 +44,7 @@ impl LeaseItem {
     /// Converts all fields except `receipt` and `continue_as`, which `extras` stand for.
     pub(super) fn take_action(&mut self, extras: Vec<LeaseActionModifier>) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
+        limits::check_count("log", self.log.len() + self.log_with_values.len(), LOG_ENTRIES_MAX)?;
         self.truncate_texts();
         let modifiers = self.take_modifiers()?.into_iter().chain(extras);
 

@@ -35,6 +35,10 @@ use crate::{
     },
 };
 
+/// The specs of a larger batch are decoded and converted one at a time, because they are several times larger before
+/// their conversion.
+const EAGER_BYTES_MAX: usize = 1 << 20;
+
 /// A batch of specs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -138,7 +142,11 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     {
         return Ok(lone(spec));
     }
-    if let Some(batch) = decode_exact::<DecodedBatch<Box<Spec>>>(body) {
+    if body.len() > EAGER_BYTES_MAX {
+        if let Some(batch) = decode_exact::<DecodedBatch<Box<RawValue>>>(body) {
+            return Ok(Submission::from_batch(batch, |raw| decode(raw.get().as_bytes()), submitter));
+        }
+    } else if let Some(batch) = decode_exact::<DecodedBatch<Box<Spec>>>(body) {
         return Ok(Submission::from_batch(batch, Ok, submitter));
     }
 

@@ -1,5 +1,6 @@
 //! Reads failure groups and their example jobs.
 
+use futures::TryStreamExt;
 use raftq_api::{
     FailureGroupView, FailuresResponse, Field,
     endpoints::{FailuresQuery, JobListQuery, ListFailures},
@@ -45,6 +46,7 @@ pub async fn fetch_examples(
     ids.sort_unstable();
     let ids = Some(join_ids(&ids));
     let fields = Some(Field::join(fields));
-    let page = context.read_job_page::<JobJson>(&JobListQuery { ids, fields, ..JobListQuery::default() }).await?;
-    Ok(page.jobs.into_iter().filter(|job| !job.missing).collect())
+    let jobs =
+        context.list_jobs::<JobJson>(JobListQuery { ids, fields, ..JobListQuery::default() }).try_concat().await?;
+    Ok(jobs.into_iter().filter(|job| !job.missing).collect())
 }

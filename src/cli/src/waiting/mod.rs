@@ -15,7 +15,7 @@ use std::{
     time::Duration,
 };
 
-use futures::future::LocalBoxFuture;
+use futures::{TryStreamExt, future::LocalBoxFuture};
 use indicatif::ProgressBar;
 use raftq_api::{
     Field, JobId, JobStatus, LogDoc,
@@ -256,8 +256,8 @@ async fn fetch_jobs(context: &CliContext, ids: &[u64], fields: &[Field]) -> Resu
         limit: Some(PAGE_MAX),
         ..JobListQuery::default()
     };
-    let page = context.between_polls().read_job_page::<JobJson>(&query).await?;
-    let found = page.jobs.into_iter().filter(|job| !job.missing);
+    let jobs = context.between_polls().list_jobs::<JobJson>(query).try_concat().await?;
+    let found = jobs.into_iter().filter(|job| !job.missing);
     Ok(found.map(|job| (job.id(), job)).collect())
 }
 

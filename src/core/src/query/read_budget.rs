@@ -9,11 +9,15 @@ use std::{cell::Cell, panic::resume_unwind};
 pub const EDGE: u64 = 1;
 pub const JOB: u64 = 10;
 pub const ROW: u64 = 100;
+/// A row costs one more unit for this many of its bytes.
+pub const BYTES_PER_UNIT: u64 = 256;
 
 /// The work after which a reader releases the lock or ends its page.
 pub const BUDGET: u64 = 2_500 * ROW;
 /// The work after which a reader that has done neither is aborted.
 pub const LIMIT: u64 = 100 * BUDGET;
+/// The bytes of rows after which a reader ends its page, because it may keep them all in memory.
+pub const PAGE_BYTES: u64 = 32 << 20;
 
 thread_local! {
     static METER: Cell<Option<ReadMeter>> = const { Cell::new(None) };

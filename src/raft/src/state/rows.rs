@@ -14,7 +14,10 @@
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     path::Path,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use raftq_core::{
@@ -70,6 +73,20 @@ pub struct PinnedRows {
     pinned: StoreSnapshot,
     fatal_error: FatalErrorSlot,
     counters: Option<Arc<ReadCounters>>,
+    loaded_bytes: AtomicU64,
+}
+
+/// Measures the bytes that one page, or one of its sources, has loaded from [`PinnedRows`].
+#[derive(Clone, Copy)]
+pub struct LoadBudget<'a> {
+    loaded_bytes: &'a AtomicU64,
+    end: u64,
+}
+
+impl LoadBudget<'_> {
+    pub fn is_spent(self) -> bool {
+        self.loaded_bytes.load(Ordering::Relaxed) >= self.end
+    }
 }
 
 /// Runs `work` on the store's current rows.
@@ -90,7 +107,7 @@ fn unwind_on_error<T>(result: Result<T, StorageError>) -> T {
 
 impl PinnedRows {
     pub fn new(pinned: StoreSnapshot, fatal_error: FatalErrorSlot) -> Self {
-        Self { pinned, fatal_error, counters: None }
+        Self { pinned, fatal_error, counters: None, loaded_bytes: AtomicU64::new(0) }
     }
 
     pub(crate) fn counted_in(self, counters: Option<Arc<ReadCounters>>) -> Self {
@@ -99,6 +116,12 @@ impl PinnedRows {
 
     pub fn pinned(&self) -> &StoreSnapshot {
         &self.pinned
+    }
+
+    /// Starts a budget for the rows that are read from now on.
+    pub fn load_budget(&self) -> LoadBudget<'_> {
+        let end = self.loaded_bytes.load(Ordering::Relaxed) + read_budget::PAGE_BYTES;
+        LoadBudget { loaded_bytes: &self.loaded_bytes, end }
     }
 
     /// Like [`RowReader::scan`], but continues through the rows of other jobs until `to`.
@@ -117,20 +140,25 @@ impl PinnedRows {
         });
     }
 
-    fn charge_row(&self) {
+    /// Every read of a row passes through here.
+    fn charge_row(&self, bytes: usize) {
+        self.loaded_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+
+        let work = read_budget::ROW + bytes as u64 / read_budget::BYTES_PER_UNIT;
         match &self.counters {
-            Some(counters) if !read_budget::is_running() => counters.add(read_budget::ROW),
-            _ => read_budget::charge(read_budget::ROW),
+            Some(counters) if !read_budget::is_running() => counters.add(work),
+            _ => read_budget::charge(work),
         }
     }
 
     fn charged_scan(&self, from: &RowKey, visit: &mut dyn FnMut(RowKey, Row) -> bool, scan_bytes: ScanFn<'_>) {
-        self.charge_row();
-        let mut charged_visit = |key, row| {
-            self.charge_row();
-            visit(key, row)
-        };
-        expect_readable(scan(from, &mut charged_visit, scan_bytes));
+        self.charge_row(0);
+        expect_readable(scan(from, visit, &mut |family, start, visit| {
+            scan_bytes(family, start, &mut |key, value| {
+                self.charge_row(value.len());
+                visit(key, value)
+            })
+        }));
     }
 
     /// Stops the node if a read failed, because a reader's panic would terminate only its own task.
@@ -155,8 +183,9 @@ impl RowReader for StoredRows {
 impl RowReader for PinnedRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
         let (family, bytes) = encode_key(key);
-        self.charge_row();
-        expect_readable(self.stop_on_error(self.pinned.get(family, &bytes))).map(|bytes| decode_row(&bytes))
+        let value = expect_readable(self.stop_on_error(self.pinned.get(family, &bytes)));
+        self.charge_row(value.as_ref().map_or(0, |value| value.len()));
+        value.map(|value| decode_row(&value))
     }
 
     fn scan(&self, from: &RowKey, end: Option<&RowKey>, visit: &mut dyn FnMut(RowKey, Row) -> bool) {

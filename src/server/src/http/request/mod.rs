@@ -201,11 +201,15 @@ impl ApiRequest {
         self.decode_json(EmptyBody::Invalid)
     }
 
-    /// Runs `decode` on the body, on a blocking thread if the body is large.
+    /// Limits the body's values and runs `decode` on it, on a blocking thread if the body is large.
     pub async fn decode_with<T: Send + 'static>(
         &self,
         decode: impl FnOnce(&[u8]) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<T, ApiError> {
+        let decode = move |body: &[u8]| {
+            raftq_api::json::size::check(body)?;
+            decode(body)
+        };
         if self.body.len() <= INLINE_DECODE_BYTES_MAX {
             return decode(&encoding::decode_with_bom(&self.body));
         }

@@ -25,6 +25,7 @@ mod http1;
 mod isolation;
 mod jobs;
 mod join;
+mod large_jobs;
 mod leases;
 mod metrics;
 mod middleware;

@@ -35,7 +35,7 @@ const EXAMINED_MAX: usize = 50_000;
 /// Dependents are searched in spans of this many IDs: the job's own span, the previous one and the next two.
 const SPAN_IDS: u64 = 1_024;
 const SPANS_MAX: usize = 32;
-/// The total size of the specs that the search for dependents reads.
+/// The total size of the specs that the search for dependents reads, and separately of those in the graph.
 const SPEC_BYTES_MAX: u64 = 32 << 20;
 
 struct GraphSearch<'a> {
@@ -54,6 +54,8 @@ struct GraphSearch<'a> {
     candidates: BTreeMap<JobId, Candidate>,
     examined: usize,
     spec_bytes: u64,
+    /// The size of the specs in `jobs`.
+    kept_bytes: u64,
     truncated: bool,
 }
 
@@ -72,6 +74,7 @@ pub fn connected_graph(view: &StateView, scope: Option<&ReadScope>, start: JobId
         candidates: BTreeMap::new(),
         examined: 0,
         spec_bytes: 0,
+        kept_bytes: 0,
         truncated: false,
     };
 
@@ -106,12 +109,19 @@ impl GraphSearch<'_> {
 
         let read::WithRows { rows, value, .. } = read::read_jobs(self.view, &candidates, &[]);
         let mut jobs: Vec<JobParts> = value.into_iter().flatten().collect();
-        jobs.retain_mut(|parts| self.scope.is_none_or(|scope| scope.is_visible(&*rows, parts)));
+        jobs.retain(|JobParts { job, .. }| {
+            self.scope.is_none_or(|scope| scope.includes_job(&*rows, job.id, &job.shape.queue))
+        });
         jobs.sort_by_key(|parts| attention_rank(parts.job.state()));
 
         let capacity = NEIGHBORS_MAX.min(JOBS_MAX - self.jobs.len());
         self.truncated |= jobs.len() > capacity;
         for mut parts in jobs.into_iter().take(capacity) {
+            if self.kept_bytes > SPEC_BYTES_MAX {
+                self.truncated = true;
+                break;
+            }
+            self.kept_bytes += u64::from(parts.job.spec_bytes);
             read::load_fields(&*rows, &mut parts, &[Field::Title]);
             self.unvisited.push_back(parts.job.id);
             self.jobs.insert(parts.job.id, parts);

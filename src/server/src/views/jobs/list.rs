@@ -1,12 +1,13 @@
 //! Lists jobs in pages ordered by ID or by priority, or lists a few examples from each group of similar jobs.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, str::FromStr, sync::Arc, time::Duration};
 
 use raftq_api::{Field, JobParts, endpoints::JobListResponse};
-use raftq_core::rows::RowReader;
+use raftq_core::{query::read_budget, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
-use serde::{Serialize, Serializer, ser::SerializeMap};
+use serde::Serialize;
+use serde_json::value::{RawValue, to_raw_value};
 use tokio::time::Instant;
 
 use super::{
@@ -35,7 +36,10 @@ pub struct ListRequest {
 
 #[derive(Clone)]
 pub enum ListMode {
-    ExplicitIds(Vec<JobId>),
+    ExplicitIds {
+        ids: Vec<JobId>,
+        start: IdsCursor,
+    },
     ById(IdCursor),
     ByPriority {
         after: Option<PriorityCursor>,
@@ -47,26 +51,39 @@ pub enum ListMode {
     },
 }
 
-type JobList = JobListResponse<ListItem>;
+/// The number of requested IDs that earlier pages have covered. Its text is not a number, so that a job's ID is not
+/// mistaken for it.
+#[derive(Clone, Copy, Default)]
+pub struct IdsCursor(usize);
 
-pub enum ListItem {
-    Job(Box<ProjectedJob>),
-    Missing(JobId),
+/// Each job is encoded as soon as it is loaded, because its rows can be far larger than its requested fields.
+type JobList = JobListResponse<Box<RawValue>>;
+
+#[derive(Serialize)]
+struct MissingJob {
+    id: JobId,
+    missing: bool,
 }
 
-/// A job with the requested fields.
-pub struct ProjectedJob {
-    parts: JobParts,
-    fields: Arc<[Field]>,
-    /// The number of similar jobs.
-    similar: Option<u64>,
+impl FromStr for IdsCursor {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        text.strip_prefix("ids:").and_then(|count| count.parse().ok()).map(Self).ok_or(())
+    }
+}
+
+impl fmt::Display for IdsCursor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "ids:{}", self.0)
+    }
 }
 
 impl ListRequest {
     /// Builds the list. This reads rows, so call it on a blocking thread.
     pub fn execute(&self, view: &StateView) -> AtIndex<JobList> {
         match &self.listing {
-            ListMode::ExplicitIds(ids) => self.list_explicit_ids(view, ids),
+            ListMode::ExplicitIds { ids, start } => self.list_explicit_ids(view, ids, *start),
             ListMode::ById(start) => {
                 let chunk = |start| self.selection.page(view, start, self.limit, &self.fields);
                 let page = first_nonempty_page(chunk(*start), |next| chunk(start.advanced_past(next)));
@@ -82,49 +99,59 @@ impl ListRequest {
         }
     }
 
-    fn list_explicit_ids(&self, view: &StateView, ids: &[JobId]) -> AtIndex<JobList> {
-        let WithRows { index, rows, mut value } =
+    /// Only the size of the response ends this page, because clients expect all jobs if they request small fields.
+    fn list_explicit_ids(&self, view: &StateView, ids: &[JobId], start: IdsCursor) -> AtIndex<JobList> {
+        let ids = ids.get(start.0..).unwrap_or_default();
+        let WithRows { index, rows, value } =
             read::read_jobs(view, ids, &self.selection.with_filter_fields(&self.fields));
-        self.selection.retain_visible(&*rows, &mut value);
-        let describe = |(id, parts): (&JobId, Option<JobParts>)| {
-            let Some(mut parts) = parts else { return Some(ListItem::Missing(*id)) };
-            self.selection.matches(&*rows, &mut parts).then(|| {
-                self.selection.redaction.load_and_redact(&*rows, &mut parts, &self.fields);
-                self.project(parts)
-            })
-        };
-        let jobs = ids.iter().zip(value).filter_map(describe).collect();
-        AtIndex { index, value: JobList { jobs, next: None } }
+
+        let mut list = JobList { jobs: Vec::new(), next: None };
+        let mut bytes = 0;
+        for (at, (&id, parts)) in ids.iter().zip(value).enumerate() {
+            if bytes > BYTES_MAX {
+                list.next = Some(IdsCursor(start.0 + at).to_string());
+                break;
+            }
+
+            let job = match self.selection.if_visible(&*rows, parts) {
+                Some(mut parts) => self.selection.matches(&*rows, &mut parts).then(|| self.describe(&*rows, parts)),
+                None => Some(encode(&MissingJob { id, missing: true })),
+            };
+            bytes += job.as_ref().map_or(0, |job| job.get().len());
+            list.jobs.extend(job);
+        }
+        AtIndex { index, value: list }
     }
 
-    fn project(&self, parts: JobParts) -> ListItem {
-        ListItem::Job(Box::new(ProjectedJob { parts, fields: Arc::clone(&self.fields), similar: None }))
+    fn describe(&self, rows: &dyn RowReader, mut parts: JobParts) -> Box<RawValue> {
+        self.selection.redaction.load_and_redact(rows, &mut parts, &self.fields);
+        encode(&parts.select(&self.fields))
     }
 
-    /// Returns as many jobs from the page as fit in a response.
+    /// Returns as many jobs from the page as fit in a response and in the budget for loading them.
     fn page<C>(
         &self,
-        mut page: JobPage<C>,
+        page: JobPage<C>,
         cursor: impl Fn(&JobParts) -> C,
         text: impl Fn(&C) -> String,
     ) -> AtIndex<JobList> {
+        let JobPage { index, rows, jobs: selected, mut next } = page;
+        let budget = rows.load_budget();
+        let mut jobs = Vec::new();
         let mut bytes = 0;
-        let mut fitting_count = page.jobs.len();
-        for (at, parts) in page.jobs.iter_mut().enumerate() {
-            self.selection.redaction.load_and_redact(&*page.rows, parts, &self.fields);
-            bytes += serde_json::to_vec(&parts.select(&self.fields)).map_or(0, |json| json.len());
-            if bytes > BYTES_MAX && at + 1 < fitting_count {
-                fitting_count = at + 1;
+        let mut last = None;
+
+        for parts in selected {
+            if bytes > BYTES_MAX || budget.is_spent() {
+                next = last;
                 break;
             }
+            last = Some(cursor(&parts));
+            let job = self.describe(&*rows, parts);
+            bytes += job.get().len();
+            jobs.push(job);
         }
-
-        if fitting_count < page.jobs.len() {
-            page.jobs.truncate(fitting_count);
-            page.next = page.jobs.last().map(cursor);
-        }
-        let jobs = page.jobs.into_iter().map(|parts| self.project(parts)).collect();
-        AtIndex { index: page.index, value: JobList { jobs, next: page.next.as_ref().map(text) } }
+        AtIndex { index, value: JobList { jobs, next: next.as_ref().map(text) } }
     }
 
     /// Returns a few jobs for each combination of status, exit code and reason, with the number of matches that this
@@ -133,14 +160,25 @@ impl ListRequest {
         let mut groups: BTreeMap<SimilarityKey, (u64, Vec<JobParts>)> = BTreeMap::new();
         let mut index = 0;
         let mut next = None;
-        for _ in 0..CHUNKS_MAX {
+        let mut bytes = 0;
+        // The examples stay in memory until their counts are known.
+        let mut kept_bytes = 0;
+
+        'chunks: for _ in 0..CHUNKS_MAX {
             let page = self.selection.page(view, start, LIMIT_MAX, &self.fields);
             index = page.index;
             for mut parts in page.jobs {
+                if bytes > BYTES_MAX || kept_bytes > read_budget::PAGE_BYTES {
+                    break 'chunks;
+                }
+                next = Some(parts.job.id);
+
                 let (count, examples) = groups.entry(similarity_key(&*page.rows, &mut parts)).or_default();
                 *count += 1;
                 if examples.len() < each {
                     self.selection.redaction.load_and_redact(&*page.rows, &mut parts, &self.fields);
+                    bytes += encode(&parts.select(&self.fields)).get().len();
+                    kept_bytes += u64::from(parts.job.spec_bytes) + u64::from(parts.job.extras().output_bytes);
                     examples.push(parts);
                 }
             }
@@ -152,13 +190,15 @@ impl ListRequest {
             }
         }
 
-        let project =
-            |count, parts| Box::new(ProjectedJob { parts, fields: Arc::clone(&self.fields), similar: Some(count) });
         let with_count =
             groups.into_values().flat_map(|(count, jobs)| jobs.into_iter().map(move |parts| (count, parts)));
-        let jobs = with_count.map(|(count, parts)| ListItem::Job(project(count, parts))).collect();
+        let jobs = with_count.map(|(count, parts)| encode(&parts.select(&self.fields).similar(count))).collect();
         AtIndex { index, value: JobList { jobs, next: next.map(|id| id.to_string()) } }
     }
+}
+
+fn encode(job: &impl Serialize) -> Box<RawValue> {
+    to_raw_value(job).expect("a job is JSON")
 }
 
 /// Skips empty chunks. Non-empty chunks are not merged, because all rows of a page must come from one log index.
@@ -181,23 +221,4 @@ fn similarity_key(rows: &dyn RowReader, parts: &mut JobParts) -> SimilarityKey {
     let attempt = parts.last_attempt();
     let (exit_code, reason) = attempt.map_or((None, None), |attempt| (attempt.exit_code, attempt.fail_reason.clone()));
     (parts.job.status(), exit_code, reason)
-}
-
-impl Serialize for ListItem {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self {
-            Self::Job(shown) => {
-                let ProjectedJob { parts, fields, similar } = &**shown;
-                let job = parts.select(fields);
-                let job = if let Some(count) = similar { job.similar(*count) } else { job };
-                job.serialize(serializer)
-            }
-            Self::Missing(id) => {
-                let mut map = serializer.serialize_map(Some(2))?;
-                map.serialize_entry("id", id)?;
-                map.serialize_entry("missing", &true)?;
-                map.end()
-            }
-        }
-    }
 }

@@ -240,12 +240,11 @@ impl BulkSelection {
 
         run_blocking(move || {
             let selector = &selection.selector;
-            let mut result = read::read_jobs(&view, &ids, &selector.with_filter_fields(&[]));
-            selector.retain_visible(&*result.rows, &mut result.value);
+            let result = read::read_jobs(&view, &ids, &selector.with_filter_fields(&[]));
 
             let mut chunk = BulkChunk { index: result.index, ..BulkChunk::default() };
             for (id, parts) in ids.into_iter().zip(result.value) {
-                let Some(mut parts) = parts else {
+                let Some(mut parts) = selector.if_visible(&*result.rows, parts) else {
                     if is_named {
                         chunk.chosen.extend(missing_job(&view, &selection, id));
                     }
@@ -284,10 +283,9 @@ fn missing_job(view: &StateView, selection: &Selection, id: JobId) -> Option<(Jo
         return Some((id, Index(0)));
     }
     let latest = latest_job(view, id);
-    let mut found = read::read_jobs(view, &[latest], &[]);
-    selection.selector.retain_visible(&*found.rows, &mut found.value);
+    let found = read::read_job(view, latest, &[]);
 
-    let needs_no_check = latest == id || found.value[0].is_none();
+    let needs_no_check = latest == id || selection.selector.if_visible(&*found.rows, found.value).is_none();
     (needs_no_check || selection.selector.matches_all() && is_workflow_on_hold(view, id)).then_some((id, Index(0)))
 }
 

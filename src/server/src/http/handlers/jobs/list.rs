@@ -12,6 +12,7 @@ use tokio::time::Instant;
 
 use super::{
     list_wait::ListWaiter,
+    paging::parse_cursor,
     read::{observe_hidden_jobs, parse_fields},
 };
 use crate::{
@@ -67,12 +68,12 @@ pub async fn list(
         Some(waiter) => Box::pin(waiter.first_view(&call, until)).await?,
         None => call.view().await?,
     };
-    if let ListMode::ExplicitIds(ids) = &request.listing {
+    if let ListMode::ExplicitIds { ids, .. } = &request.listing {
         observe_hidden_jobs(&call, &view, ids);
     }
 
     // Reading a few jobs by ID costs less than moving to a blocking thread.
-    let is_small = matches!(&request.listing, ListMode::ExplicitIds(ids) if ids.len() <= INLINE_IDS_MAX)
+    let is_small = matches!(&request.listing, ListMode::ExplicitIds { ids, .. } if ids.len() <= INLINE_IDS_MAX)
         && request.selection.filter.is_none()
         && request.selection.words.is_none()
         && members.is_none();
@@ -116,9 +117,10 @@ fn parse_query(params: JobListQuery, times: Times<'_>) -> Result<ListRequest, Ap
 fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {
     let invalid_cursor = || ApiError::invalid("after", "expected the `next` value of the previous page");
     if let Some(ids) = params.ids.as_deref().map(parse_ids).transpose()? {
-        reject_paging(params)?;
+        reject_ordering(params)?;
+        let start = parse_cursor(params.after.as_deref())?;
         return match ids.len() {
-            0..=IDS_MAX => Ok(ListMode::ExplicitIds(ids)),
+            0..=IDS_MAX => Ok(ListMode::ExplicitIds { ids, start }),
             _ => Err(ApiError::invalid("ids", "expected at most 1000 IDs per request")),
         };
     }
@@ -142,15 +144,13 @@ fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {
     }
 }
 
-/// Rejects paging parameters in a request by ID, because those jobs are returned in one page and in the requested
-/// order.
-fn reject_paging(params: &JobListQuery) -> Result<(), ApiError> {
+/// Rejects other orders in a request by ID, because those jobs are returned in the requested order.
+fn reject_ordering(params: &JobListQuery) -> Result<(), ApiError> {
     let is_ordered = params.order.as_deref().is_some_and(|order| order != "id");
-    let other_parameters =
-        [("after", params.after.is_some()), ("order", is_ordered), ("similar", params.similar.is_some())];
+    let other_parameters = [("order", is_ordered), ("similar", params.similar.is_some())];
     match other_parameters.into_iter().find(|(_, is_given)| *is_given) {
         Some((name, _)) => {
-            Err(ApiError::invalid(name, "cannot be combined with `ids`, which returns one page in the requested order"))
+            Err(ApiError::invalid(name, "cannot be combined with `ids`, which returns the jobs in the requested order"))
         }
         None => Ok(()),
     }

@@ -12,7 +12,7 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
     },
-    views::jobs::list::{ListMode, ListRequest},
+    views::jobs::list::{IdsCursor, ListMode, ListRequest},
     waiters::{KeyedWaiter, is_settled},
 };
 
@@ -43,10 +43,12 @@ impl<'a> ListWaiter<'a> {
         let follows_own_changes = selection.filter.is_none() && selection.group.is_none();
 
         match &request.listing {
-            ListMode::ExplicitIds(ids) if follows_own_changes && needs_settled_job => {
+            ListMode::ExplicitIds { ids, .. } if follows_own_changes && needs_settled_job => {
                 Self::Settling(waiters.settled_jobs.register_all(ids.clone()))
             }
-            ListMode::ExplicitIds(ids) if follows_own_changes => Self::Changing(waiters.jobs.register_all(ids.clone())),
+            ListMode::ExplicitIds { ids, .. } if follows_own_changes => {
+                Self::Changing(waiters.jobs.register_all(ids.clone()))
+            }
             _ => Self::Anything(waiters.events.subscribe()),
         }
     }
@@ -126,7 +128,7 @@ async fn wait_for_match(
             return Ok(!changed.is_empty());
         }
 
-        let listing = ListMode::ExplicitIds(changed);
+        let listing = ListMode::ExplicitIds { ids: changed, start: IdsCursor::default() };
         let probe =
             ListRequest { listing, selection: request.selection.clone(), fields: [Field::Id].into(), ..*request };
         let view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;

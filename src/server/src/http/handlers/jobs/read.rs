@@ -68,9 +68,8 @@ pub(crate) fn find(
 /// In observe mode, records a denial if the token would hide any of these jobs.
 pub(crate) fn observe_hidden_jobs(call: &ApiRequest, view: &StateView, ids: &[JobId]) {
     let Some(scope) = call.principal.read_scope_if_enforced().filter(|scope| !scope.is_enforced()) else { return };
-    let mut result = read::read_jobs(view, ids, &[]);
-    if let Some(reason) = result.value.iter_mut().flatten().find_map(|parts| scope.hidden_reason(&*result.rows, parts))
-    {
+    let WithRows { rows, value: jobs, .. } = read::read_jobs(view, ids, &[]);
+    if let Some(reason) = jobs.into_iter().flatten().find_map(|mut parts| scope.hidden_reason(&*rows, &mut parts)) {
         call.http.observe(&call.context, &call.principal, reason);
     }
 }

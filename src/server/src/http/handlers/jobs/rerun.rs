@@ -11,10 +11,11 @@ use raftq_core::{
     query::revisions,
     rows::{Row, RowKey, RowReader, batches::read_memberships},
 };
-use raftq_raft::StateView;
+use raftq_raft::{REQUEST_BYTES_MAX, StateView};
 use raftq_types::{
     access::{Role, denial::Denial},
     applied::{CommandResponse, Submitted},
+    codec,
     command::{BatchItem, Command},
     error_code::ErrorCode,
     ids::JobId,
@@ -91,7 +92,12 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
     let requested = request.ids.clone();
     let (call, originals, (positions, jobs)) = run_blocking(move || {
         let originals = Originals::find(&call, &view, &requested);
+        // The jobs know their sizes, so no more is loaded than can be submitted.
+        let jobs = originals.ids.iter().filter_map(|id| find(&call, &view, *id, &[]).ok());
+        check_size(jobs.map(|found| found.value.job.spec_bytes as usize).sum())?;
+
         let copies = build_copies(&call, &view, &originals.ids);
+        check_size(codec::encoded_len(&copies.1))?;
         Ok((call, originals, copies))
     })
     .await?;
@@ -121,6 +127,19 @@ fn check_job_count(count: usize) -> Result<(), ApiError> {
         return Err(ApiError::new(ErrorCode::TooLarge, message));
     }
     Ok(())
+}
+
+fn check_size(bytes: usize) -> Result<(), ApiError> {
+    if bytes <= REQUEST_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!(
+        "cannot rerun {} MiB of jobs at once: the limit is {} MiB; rerun them in smaller selections, each with its \
+         dependents",
+        bytes.div_ceil(1 << 20),
+        REQUEST_BYTES_MAX >> 20
+    );
+    Err(ApiError::new(ErrorCode::TooLarge, message))
 }
 
 impl Originals {

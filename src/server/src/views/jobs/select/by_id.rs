@@ -48,7 +48,7 @@ impl JobSelector {
             }
         }
 
-        let (jobs, next) = found.page(limit, |parts| self.matches(&*rows, parts));
+        let (jobs, next) = found.page(&rows, limit, |parts| self.matches(&*rows, parts));
         JobPage { index, rows, jobs, next }
     }
 
@@ -126,6 +126,7 @@ impl JobSelector {
         let mut jobs = Vec::new();
         let mut examined = 0;
         let mut reached = None;
+        let budget = rows.load_budget();
         start.scan(rows, from, to, &mut |_, row| {
             let Some(ended) = row.into_finished() else { return false };
             examined += 1;
@@ -135,7 +136,8 @@ impl JobSelector {
                 jobs.push(read::from_finished_row(ended));
             }
 
-            let should_continue = (jobs.len() < count_max || self.requires_scan()) && examined < EXAMINED_MAX;
+            let should_continue =
+                (jobs.len() < count_max || self.requires_scan()) && examined < EXAMINED_MAX && !budget.is_spent();
             if !should_continue {
                 reached = Some(id);
             }
@@ -173,19 +175,21 @@ impl PageBuilder {
     /// Returns at most `limit` matching jobs, and the ID after which the next page begins.
     pub(super) fn page(
         self,
+        rows: &PinnedRows,
         limit: usize,
         mut fits: impl FnMut(&mut JobParts) -> bool,
     ) -> (Vec<JobParts>, Option<JobId>) {
         let mut page = Vec::new();
         let mut last = None;
         let until = Instant::now() + EXAMINE_TIME_MAX;
+        let budget = rows.load_budget();
         let reached = self.reached.map(|id| self.start.rank(id));
 
         for (rank, mut parts) in self.jobs {
             if reached.is_some_and(|reached| rank > reached) {
                 break;
             }
-            if page.len() == limit || last.is_some() && Instant::now() > until {
+            if page.len() == limit || budget.is_spent() || last.is_some() && Instant::now() > until {
                 return (page, last);
             }
 

@@ -70,7 +70,7 @@ impl JobSelector {
         }
         search.add_candidates(live);
 
-        let (mut jobs, next) = search.found.page(limit, |_| true);
+        let (mut jobs, next) = search.found.page(&rows, limit, |_| true);
         if fields.iter().any(|field| field.source() == Source::State) {
             add_wait_reasons(view, &mut jobs, fields);
         }
@@ -166,6 +166,8 @@ impl IndexedSearch<'_> {
     fn add_source(&mut self, source: impl FnOnce(&mut dyn FnMut(JobId) -> bool) -> Option<JobId>) {
         let mut jobs = Vec::new();
         let mut examined = 0;
+        // With a shared budget, one source could leave a single job for each of the others.
+        let budget = self.rows.load_budget();
 
         let reached = source(&mut |id| {
             if self.found.ends_before(id) {
@@ -175,7 +177,7 @@ impl IndexedSearch<'_> {
             jobs.extend(self.selector.read_if_matching(self.rows, id));
 
             // One job beyond the limit shows that another page follows.
-            jobs.len() <= self.limit && examined < EXAMINED_MAX
+            jobs.len() <= self.limit && examined < EXAMINED_MAX && !budget.is_spent()
         });
         self.found.add(jobs, reached);
     }

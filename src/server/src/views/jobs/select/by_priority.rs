@@ -28,8 +28,9 @@ impl JobSelector {
 
         let mut jobs = Vec::new();
         let mut last = None;
+        let budget = rows.load_budget();
         for (cursor, mut parts) in candidates {
-            if jobs.len() == limit {
+            if jobs.len() == limit || budget.is_spent() {
                 return JobPage { index, rows, jobs, next: last };
             }
             last = Some(cursor);

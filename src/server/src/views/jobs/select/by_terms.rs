@@ -65,12 +65,13 @@ impl JobSelector {
     ) -> (Vec<JobParts>, Option<JobId>) {
         let candidates_max = self.candidates_max(limit);
         let mut jobs = Vec::new();
+        let budget = rows.load_budget();
         let reached = index_search::for_each_match(rows, start, self.finished_conditions(), |id| {
             if last.is_some_and(|last| start.rank(id) > start.rank(last)) {
                 return false;
             }
             jobs.extend(read::read_finished_job(rows, id));
-            jobs.len() < candidates_max
+            jobs.len() < candidates_max && !budget.is_spent()
         });
         (jobs, reached)
     }

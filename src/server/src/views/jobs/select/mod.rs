@@ -3,8 +3,8 @@
 //! A [`JobSelector`] finds the jobs that match some conditions. A [`Selection`] adds the rules of one command: which of
 //! those jobs it covers, and which it skips and why. `chains` says which job an ID means.
 //!
-//! Each call reads at one log index and examines a bounded number of jobs. If few of them match, it returns a short
-//! page with a cursor, so no call takes long.
+//! Each call reads at one log index and examines a bounded number of jobs and bytes. If few of the jobs match or they
+//! are large, it returns a short page with a cursor, so no call takes much time or memory.
 
 mod by_id;
 mod by_index;
@@ -157,12 +157,10 @@ impl JobSelector {
         !self.states.is_empty() || !self.statuses.is_empty()
     }
 
-    /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
-    pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobParts>]) {
-        let Some(scope) = &self.scope else { return };
-        for job in jobs {
-            *job = job.take().and_then(|mut parts| scope.is_visible(rows, &mut parts).then_some(parts));
-        }
+    /// Returns the job unless the token cannot access it, so that it appears missing when requested by ID.
+    pub fn if_visible(&self, rows: &dyn RowReader, job: Option<JobParts>) -> Option<JobParts> {
+        let mut parts = job?;
+        self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, &mut parts)).then_some(parts)
     }
 
     /// Returns whether the selection specifies a queue that the token cannot access. That queue must look empty,
