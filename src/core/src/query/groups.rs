@@ -11,14 +11,17 @@ pub use crate::state::group_counts::GroupCounts;
 use crate::{
     rows::{
         GroupTotals, RowReader, Scan, ScanKey, TypedKey,
-        batches::{Batch, Membership},
+        batches::{Batch, BatchId, Membership},
         keys,
     },
-    state::State,
+    state::{State, batches::Activity},
 };
 
 /// The source of the reason that a job receives when its group reaches the failure limit.
 pub const MAX_FAILS_SOURCE: &str = "max_fails";
+
+/// How many members are examined to find one that a token can see.
+const ACTIVE_EXAMINED_MAX: usize = 1_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupSummary {
@@ -75,6 +78,19 @@ impl State {
     ) -> Option<GroupSummary> {
         let batch = self.run_batch(rows, run, &name.into(), self.batch_owner(user))?;
         Some(self.summarize(rows, &[batch], in_scope))
+    }
+
+    /// Returns a member in scope that is ready, delayed or running, and so keeps these batches from settling.
+    pub fn active_member(&self, batches: &[BatchId], in_scope: impl Fn(&str) -> bool) -> Option<JobId> {
+        let index = &self.dependencies.batches;
+        let lists = batches.iter().flat_map(|batch| [(*batch, Activity::Delayed), (*batch, Activity::Active)]);
+        let members = lists.flat_map(|(batch, activity)| index.ranked_before(batch, activity, JobId(u64::MAX)));
+
+        let is_counted = |place: &Membership| batches.contains(&place.batch) && place.is_in_group();
+        members.take(ACTIVE_EXAMINED_MAX).find(|id| {
+            self.job(*id).is_some_and(|job| in_scope(&job.shape.queue))
+                && index.counted_memberships(*id).iter().any(is_counted)
+        })
     }
 
     /// Summarizes the batches that a job's dependency on the group is bound to.

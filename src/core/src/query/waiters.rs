@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -72,6 +73,21 @@ impl Waiters {
 }
 
 impl State {
+    /// Returns the live jobs in this range that can wait for other jobs, in no particular order and with duplicates.
+    pub fn possible_waiters(&self, ids: Range<JobId>) -> impl Iterator<Item = JobId> {
+        let ids = ids.start..ids.end.max(ids.start);
+        let waiters = self.dependencies.jobs_in(ids.clone()).chain(self.waits.jobs_in(ids));
+        waiters.inspect(|_| read_budget::charge(read_budget::EDGE))
+    }
+
+    /// Returns false if all jobs that wait for this live job's groups accept whatever outcome its cancellation causes.
+    pub fn can_group_waiters_reject(&self, id: JobId) -> bool {
+        let groups = &self.dependencies.groups;
+        let batches = &self.dependencies.batches;
+        groups.groups_of(id).any(|group| groups.waiters_after(group, id).next().is_some())
+            || batches.counted_memberships(id).iter().any(|place| batches.has_selective_callbacks(place.batch))
+    }
+
     /// Returns the blocked members of the callback's batches that are newer than the callback, each with its group.
     pub fn later_blocked_members(&self, rows: &dyn RowReader, callback: JobId, limit: usize) -> Vec<(Arc<str>, JobId)> {
         let mut members = Vec::new();

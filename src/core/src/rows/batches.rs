@@ -11,7 +11,7 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::rows::{RowReader, TypedRows, keys};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, TypedRows, keys};
 
 pub type BatchId = u64;
 
@@ -245,4 +245,25 @@ pub fn read_memberships(rows: &dyn RowReader, id: JobId) -> Vec<Membership> {
     let (span, bit) = id_bitmap::span_and_bit(id);
     let Some(all) = rows.read(keys::BatchSpan(span)) else { return Vec::new() };
     all.into_iter().filter(|(_, bits)| bits & bit != 0).map(|(membership, _)| membership).collect()
+}
+
+/// A change that can affect a group's counts although no member has changed.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum GroupChange {
+    /// A batch of this group has changed, or the name now means other batches.
+    Batches(Arc<str>),
+    /// The memberships of live jobs in this span of IDs have changed.
+    Memberships(u64),
+}
+
+impl RowChanges {
+    pub fn group_changes(&self) -> impl Iterator<Item = GroupChange> {
+        let rows = self.rows.range(RowKey::Batch(0)..=RowKey::BatchSpan(u64::MAX));
+        rows.filter_map(|row| match row {
+            (_, Some(Row::Batch(batch))) => Some(GroupChange::Batches(batch.group.clone())),
+            (RowKey::CurrentBatch(group, _), _) => Some(GroupChange::Batches(group.clone())),
+            (RowKey::BatchSpan(span), _) => Some(GroupChange::Memberships(*span)),
+            _ => None,
+        })
+    }
 }

@@ -191,8 +191,7 @@ impl State {
     /// Returns whether the job must not join the jobs that this worker holds, because one of them may crash it.
     pub(crate) fn must_avoid_neighbors(&self, job: &Job, worker: &str) -> bool {
         let history = job.shape.loss_history;
-        history != LossHistory::Clean
-            && self.indexes.held_by(worker).any(|id| self.live[&id].shape.loss_history.conflicts_with(history))
+        history != LossHistory::Clean && self.indexes.loss_histories_on(worker).any(|held| held.conflicts_with(history))
     }
 
     /// Compares a job with all known workers that serve its queue and kind.

@@ -10,6 +10,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -126,6 +127,11 @@ impl DependencyIndex {
 
     pub fn has_pending(&self, id: JobId) -> bool {
         self.for_job(id).iter().any(Dependency::is_pending)
+    }
+
+    /// Returns the live jobs in this range that have dependencies.
+    pub fn jobs_in(&self, ids: Range<JobId>) -> impl Iterator<Item = JobId> {
+        self.deps.range(ids).map(|(id, _)| *id)
     }
 
     /// Returns the group of a pending dependency.

@@ -14,8 +14,17 @@ use std::{
 use raftq_types::{
     id_bitmap::{JobIdSet, PriorityJobSet},
     ids::{ClusterMs, JobId, Priority, WallMs},
-    job::{CapacityReservation, ExcludedWorkers, Job, JobShape, JobState, LeaseOwner, NotBefore, StateCounts, Status},
+    job::{
+        CapacityReservation, ExcludedWorkers, Job, JobShape, JobState, LeaseOwner, LossHistory, NotBefore, StateCounts,
+        Status,
+    },
 };
+
+#[cfg(test)]
+thread_local! {
+    /// The number of jobs that [`JobIndexes::held_by`] has returned.
+    pub static HELD_VISITS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 /// Jobs that no claim can distinguish. A worker that can claim one ready job of a class can claim all of them.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +51,8 @@ pub struct JobIndexes {
     pool: BTreeSet<JobId>,
     /// Leased jobs by holder. A few holders have many jobs, so each holder is compared once instead of once per job.
     leased: BTreeMap<Arc<LeaseOwner>, BTreeSet<JobId>>,
+    /// How many jobs each worker holds that were lost before, by their history.
+    held_after_loss: BTreeMap<(Box<str>, LossHistory), usize>,
     limits: LimitUsageMap,
     /// Jobs by unique key. The newest job owns the key, and older jobs failed before it was submitted.
     unique: BTreeSet<(Arc<str>, JobId)>,
@@ -205,6 +216,9 @@ impl JobIndexes {
     fn insert_leased(&mut self, job: &Job) {
         let lease = job.lease().expect("these statuses have a lease");
         self.leased.entry(Arc::clone(&lease.holder)).or_default().insert(job.id);
+        if job.shape.loss_history != LossHistory::Clean {
+            *self.held_after_loss.entry((lease.holder.worker.clone(), job.shape.loss_history)).or_default() += 1;
+        }
         if lease.deadline.is_none() {
             self.pool.insert(job.id);
         }
@@ -221,6 +235,14 @@ impl JobIndexes {
         leased.remove(&job.id);
         if leased.is_empty() {
             self.leased.remove(&lease.holder);
+        }
+        if job.shape.loss_history != LossHistory::Clean {
+            let key = (lease.holder.worker.clone(), job.shape.loss_history);
+            let count = self.held_after_loss.get_mut(&key).expect("a lease of a lost job is counted");
+            *count -= 1;
+            if *count == 0 {
+                self.held_after_loss.remove(&key);
+            }
         }
         if lease.deadline.is_none() {
             self.pool.remove(&job.id);
@@ -377,7 +399,16 @@ impl JobIndexes {
     pub fn held_by(&self, worker: &str) -> impl Iterator<Item = JobId> {
         let first = LeaseOwner { worker: worker.into(), ..LeaseOwner::default() };
         let leased = self.leased.range(Arc::new(first)..).take_while(move |(holder, _)| *holder.worker == *worker);
-        leased.flat_map(|(_, ids)| ids).copied()
+        let ids = leased.flat_map(|(_, ids)| ids).copied();
+        #[cfg(test)]
+        let ids = ids.inspect(|_| HELD_VISITS.set(HELD_VISITS.get() + 1));
+        ids
+    }
+
+    /// Returns the histories of the jobs that a worker holds and that were lost before.
+    pub fn loss_histories_on(&self, worker: &str) -> impl Iterator<Item = LossHistory> {
+        let histories = (worker.into(), LossHistory::Lost)..=(worker.into(), LossHistory::LastChance);
+        self.held_after_loss.range(histories).map(|((_, history), _)| *history)
     }
 
     /// Returns the sorted names of the workers that hold jobs and start with `prefix`.

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
@@ -113,6 +114,12 @@ impl WaitIndex {
     pub fn of_job(&self, job: JobId) -> impl Iterator<Item = (StepId, &OpenWait)> {
         let all = StepId { job, position: 0 }..=StepId { job, position: u32::MAX };
         self.waits.range(all).map(|(id, wait)| (*id, wait))
+    }
+
+    /// Returns the jobs in this range that have open waits, once for each wait.
+    pub fn jobs_in(&self, ids: Range<JobId>) -> impl Iterator<Item = JobId> {
+        let steps = StepId { job: ids.start, position: 0 }..StepId { job: ids.end, position: 0 };
+        self.waits.range(steps).map(|(id, _)| id.job)
     }
 
     /// Returns the waits that have a deadline, earliest first.

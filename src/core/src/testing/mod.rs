@@ -16,6 +16,8 @@ mod cost;
 mod halting;
 #[cfg(test)]
 mod leader;
+#[cfg(test)]
+mod lost_jobs;
 mod memory;
 #[cfg(test)]
 mod memory_usage;

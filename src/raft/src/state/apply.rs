@@ -20,6 +20,7 @@ use std::{
 
 use openraft::{EntryPayload, storage::ApplyResponder};
 use raftq_common::os::abort_on_panic::AbortOnPanic;
+use raftq_core::rows::batches::GroupChange;
 use raftq_types::{
     applied::Effect,
     codec::{self, Format},
@@ -103,6 +104,7 @@ struct ApplyResults {
     responses: Vec<EntryResponses>,
     /// The effects of the entries that contained requests.
     entries: Vec<AppliedEntry>,
+    group_changes: Vec<GroupChange>,
     /// The space that the entries take in the log.
     bytes: u64,
 }
@@ -199,7 +201,7 @@ impl ApplyWorker {
 
         let index = summary.index;
         self.replica.set_summary(summary);
-        self.replica.publish_batch(AppliedBatch { index, entries: Vec::new(), skipped: true });
+        self.replica.publish_batch(AppliedBatch { index, skipped: true, ..AppliedBatch::default() });
     }
 
     fn apply(&self, items: Vec<ApplyItem>) -> Result<(), StorageError> {
@@ -239,7 +241,8 @@ impl ApplyWorker {
         let responders = items.into_iter().filter_map(|(_, responder)| responder);
         responders.zip(results.responses).for_each(|(responder, responses)| responder.send(responses));
 
-        self.replica.publish_batch(AppliedBatch { index: summary.index, entries: results.entries, skipped: false });
+        let ApplyResults { entries, group_changes, .. } = results;
+        self.replica.publish_batch(AppliedBatch { index: summary.index, entries, group_changes, skipped: false });
     }
 
     /// Applies and stores the entries up to the next hash mark.
@@ -252,13 +255,13 @@ impl ApplyWorker {
         let applied = self.recovery.apply(current, self.replica.supported_level, entries);
         // If the state cannot be reloaded, readers would wait for it forever and prevent a graceful shutdown.
         let (results, skipped) = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
-        let results = results?;
+        let mut results = results?;
 
         // A power failure must not bring back a token whose revocation a reader has already seen.
         if results.changes_access() {
             self.with_log(LogStore::sync_commit)?;
         }
-        self.write_changes(current, &results)?;
+        self.write_changes(current, &mut results)?;
 
         if current.applied.feature_level > old_level {
             // From now on, an older version must reject this data directory as soon as it opens the state.
@@ -283,8 +286,10 @@ impl ApplyWorker {
     }
 
     /// Writes the rows that the entries have changed, in one batch.
-    fn write_changes(&self, current: &mut CurrentState, results: &ApplyResults) -> Result<(), StorageError> {
+    fn write_changes(&self, current: &mut CurrentState, results: &mut ApplyResults) -> Result<(), StorageError> {
         let changes = current.state.take_changes();
+        results.group_changes.extend(changes.group_changes());
+
         // Only a leader has callers that are waiting for responses.
         if results.responses.is_empty() {
             current.spec_cache.clear();
@@ -414,6 +419,7 @@ impl ApplyResults {
         self.bytes += next.bytes;
         self.responses.extend(next.responses);
         self.entries.extend(next.entries);
+        self.group_changes.extend(next.group_changes);
     }
 }
 

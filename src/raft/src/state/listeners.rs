@@ -66,7 +66,7 @@ mod tests {
             let sender = sender.clone();
             listeners.add(move |batch| sender.send((name, batch.index)).expect("the test is receiving"))
         };
-        let notify = |index| listeners.notify(&Arc::new(AppliedBatch { index, entries: Vec::new(), skipped: false }));
+        let notify = |index| listeners.notify(&Arc::new(AppliedBatch { index, ..AppliedBatch::default() }));
 
         let first = add("first");
         let _second = add("second");

@@ -23,7 +23,7 @@ use std::{
 
 use raftq_core::{
     State,
-    rows::{Row, RowKey, RowReader},
+    rows::{Row, RowKey, RowReader, batches::GroupChange},
 };
 use raftq_types::{
     applied::{Activity, Effect},
@@ -132,11 +132,12 @@ impl AppliedPosition {
 }
 
 /// The effects of a chunk of entries. They are published after the chunk is stored and the responses are sent.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct AppliedBatch {
     /// The index of the last entry of the chunk.
     pub index: u64,
     pub entries: Vec<AppliedEntry>,
+    pub group_changes: Vec<GroupChange>,
     /// A snapshot replaced the state, so the effects of the entries up to `index` are not known.
     pub skipped: bool,
 }

@@ -37,8 +37,17 @@ pub struct GroupReader<'a> {
 impl GroupReader<'_> {
     /// Describes a group by its jobs in the token's queues. Returns `None` if it has no such job, unless its
     /// batch was declared and is still empty.
-    pub fn describe(&self, view: &impl Stepwise, name: &str) -> Option<GroupView> {
-        view.step(|state, rows| self.describe_if(state, rows, name, |_| true))
+    pub fn describe(&self, state: &State, rows: &dyn RowReader, name: &str) -> Option<GroupView> {
+        self.describe_if(state, rows, name, |_| true)
+    }
+
+    /// Returns a member that keeps the group from settling. An unsettled group can lack one, for example if it was last
+    /// used before batches existed.
+    pub fn active_member(&self, state: &State, rows: &dyn RowReader, name: &str) -> Option<JobId> {
+        let name = name.into();
+        let run_members = self.sender.and_then(|run| state.run_members(rows, &name, run, self.user));
+        let members = run_members.unwrap_or_else(|| state.group_members(rows, &name, self.user));
+        state.active_member(members.batches(), |queue| self.scope.is_none_or(|scope| scope.includes_queue(queue)))
     }
 
     fn describe_if(
@@ -159,6 +168,6 @@ mod tests {
         assert_eq!(&*page.groups[0].name, "both");
         assert_eq!(page.groups[0].total, 1);
         assert_eq!(page.next, None);
-        assert_eq!(reader(Some(&scope)).describe(&queue, "secret"), None);
+        assert_eq!(reader(Some(&scope)).describe(queue.state(), queue.rows(), "secret"), None);
     }
 }

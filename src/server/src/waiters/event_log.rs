@@ -340,7 +340,7 @@ mod tests {
     fn batch(index: u64, jobs: std::ops::Range<u64>) -> AppliedBatch {
         let effects = jobs.map(|job| Effect::Posted { job: JobId(job), queue: "q".into() }).collect();
         let entries = vec![AppliedEntry { index, clocks: EntryClocks::default(), effects, activity: Vec::new() }];
-        AppliedBatch { index, entries, skipped: false }
+        AppliedBatch { index, entries, ..AppliedBatch::default() }
     }
 
     fn jobs(events: &EventLog, after: EventPosition) -> Result<Vec<u64>, PositionTooOld> {
@@ -372,7 +372,7 @@ mod tests {
         events.add(&batch(1, 1..2));
         assert_eq!(jobs(&events, (0, 0)), Ok(vec![1]));
 
-        events.add(&AppliedBatch { index: 50, entries: Vec::new(), skipped: true });
+        events.add(&AppliedBatch { index: 50, skipped: true, ..AppliedBatch::default() });
         assert_eq!(jobs(&events, (1, 0)), Err(PositionTooOld { oldest: (50, u32::MAX) }));
         assert_eq!(jobs(&events, (50, u32::MAX)), Ok(vec![]));
 
@@ -394,7 +394,7 @@ mod tests {
         let add = |index, wall| {
             let clocks = EntryClocks { wall, ..EntryClocks::default() };
             let entries = vec![AppliedEntry { index, clocks, effects: effects.clone(), activity: Vec::new() }];
-            events.add(&AppliedBatch { index, entries, skipped: false });
+            events.add(&AppliedBatch { index, entries, ..AppliedBatch::default() });
         };
 
         let now = Clock::system().wall_ms();

@@ -10,11 +10,12 @@
 //!
 //! ```text
 //!   applied batches ─┬─► ApplyHook, called first so that no request continues with a revoked permission
-//!                    └─► claims, stop requests, jobs, events
+//!                    └─► claims, stop requests, jobs, groups, events
 //! ```
 
 mod claims;
 mod event_log;
+mod group;
 mod keyed;
 mod lost_leases;
 mod restart;
@@ -35,9 +36,11 @@ use tokio_util::sync::CancellationToken;
 
 pub use claims::{ClaimQueue, Offer, QueuedClaim, SharedAttempt, WakeReason};
 pub use event_log::{Event, EventLog, EventPosition, EventSubject, PositionTooOld};
+pub use group::GroupWaiter;
 pub use keyed::{KeyedWaiter, KeyedWaiters};
 pub use restart::ShutdownRecorder;
 
+use raftq_core::rows::batches::GroupChange;
 use raftq_raft::{AppliedBatch, Consistency, ListenerGuard, Node, RaftRole};
 use raftq_types::{applied::Effect, ids::JobId, job::Status};
 
@@ -46,6 +49,8 @@ pub struct Waiters {
     pub jobs: KeyedWaiters<JobId>,
     /// Woken only if the job is removed or [settled](is_settled), so that its steps and renewals cost them nothing.
     pub settled_jobs: KeyedWaiters<JobId>,
+    /// Waits for groups, which also wait for one member in `jobs`.
+    pub groups: KeyedWaiters<GroupChange>,
     /// The workflow runs that give up their slot when one of these queues has a ready job.
     pub ready_queues: KeyedWaiters<Arc<str>>,
     pub claims: ClaimQueue,
@@ -197,6 +202,8 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
         // A snapshot has no effects, so anything may have changed.
         return wake_all(waiters, batch.index);
     }
+
+    batch.group_changes.iter().for_each(|change| waiters.groups.wake(change));
 
     let mut have_settings_changed = false;
     let mut has_stops = false;

@@ -99,7 +99,9 @@ mod tests {
                 let effects = posted.into_iter().collect();
                 let entries =
                     vec![AppliedEntry { index, clocks: EntryClocks::default(), effects, activity: Vec::new() }];
-                sender.send(Arc::new(AppliedBatch { index, entries, skipped: false })).expect("it has a receiver");
+                sender
+                    .send(Arc::new(AppliedBatch { index, entries, ..AppliedBatch::default() }))
+                    .expect("it has a receiver");
             }
             ShutdownRecorder { path: directory.path().join(FILE), index: 5, batches }.finish().await;
             assert_eq!(take_resume_index(directory.path(), loaded), expected);

@@ -90,6 +90,8 @@ pub struct BatchIndex {
     callbacks: BTreeSet<(BatchId, JobId, u32)>,
     /// The subset of `callbacks` that waits for a failure, and whether the callback also waits for other batches.
     failure_callbacks: BTreeSet<(BatchId, bool, JobId, u32)>,
+    /// The number of `callbacks` that can reject the outcome of a batch with canceled members.
+    selective_callbacks: BTreeMap<BatchId, u64>,
     /// Batches that have changed since their callbacks were checked.
     pub due: WorkList,
     /// Batches that have had a failure since their failure limits were checked.
@@ -105,6 +107,13 @@ pub struct BatchIndex {
     pub readers: BTreeSet<(BatchId, JobId)>,
     /// The lowest of the `RetainedInput` rows of each reader that has any.
     pub first_retained_inputs: BTreeMap<JobId, JobId>,
+}
+
+impl BatchWait {
+    /// A dependency on a group that lists no status accepts every outcome.
+    fn is_selective(&self) -> bool {
+        !(self.accept.is_empty() || self.accept.error && self.accept.canceled)
+    }
 }
 
 impl Activity {
@@ -330,7 +339,9 @@ impl BatchIndex {
 
     pub fn add_wait(&mut self, id: JobId, position: u32, wait: BatchWait) {
         for batch in &wait.batches {
-            self.callbacks.insert((*batch, id, position));
+            if self.callbacks.insert((*batch, id, position)) && wait.is_selective() {
+                *self.selective_callbacks.entry(*batch).or_default() += 1;
+            }
             if wait.accept.wants_failure() {
                 self.failure_callbacks.insert((*batch, wait.batches.len() > 1, id, position));
             }
@@ -342,7 +353,9 @@ impl BatchIndex {
     pub fn remove_wait(&mut self, id: JobId, position: u32) -> BatchWait {
         let wait = self.waits.remove(&(id, position)).expect("the caller has found the wait");
         for batch in &wait.batches {
-            self.callbacks.remove(&(*batch, id, position));
+            if self.callbacks.remove(&(*batch, id, position)) && wait.is_selective() {
+                decrement(&mut self.selective_callbacks, *batch);
+            }
             self.failure_callbacks.remove(&(*batch, wait.batches.len() > 1, id, position));
         }
         wait
@@ -378,6 +391,10 @@ impl BatchIndex {
         .map(|(_, _, id, position)| (*id, *position))
     }
 
+    pub fn has_selective_callbacks(&self, batch: BatchId) -> bool {
+        self.selective_callbacks.contains_key(&batch)
+    }
+
     pub fn mark_due(&mut self, batch: BatchId) {
         if self.callbacks(batch, JobId(0)..=LAST_JOB).next().is_some() {
             self.due.pending.insert(batch);
@@ -406,7 +423,7 @@ pub fn failure_limit(job: &Job, membership: Membership) -> Option<u32> {
 }
 
 fn decrement(counts: &mut BTreeMap<BatchId, u64>, batch: BatchId) {
-    let count = counts.get_mut(&batch).expect("the membership was counted");
+    let count = counts.get_mut(&batch).expect("the batch was counted");
     *count -= 1;
     if *count == 0 {
         counts.remove(&batch);

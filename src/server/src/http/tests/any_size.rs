@@ -129,6 +129,35 @@ async fn every_route_on_keyed_jobs_does_linear_work() {
     assert_linear_and_bounded(|_, _| json!({ "kind": "x", "groups": ["g"], "depends": [["group:g", []]] })).await;
 }
 
+/// Returns the work of canceling a group in three chunks, while other jobs wait for any outcome of the group.
+async fn cancellation_work(cluster: &TestCluster, group: &str, waiters: usize) -> u64 {
+    cluster.submit_all(vec![json!({ "kind": "x", "groups": [group] }); 2_001]).await;
+    let waiter = |accept: &[&str]| json!({ "kind": "x", "depends": [[format!("group:{group}"), accept]] });
+    cluster.submit_all([waiter(&[]), waiter(&ANY_OUTCOME)].into_iter().cycle().take(waiters)).await;
+
+    let view = local_view(cluster).await;
+    view.counters().take();
+    let mut request = json!({ "do": "cancel", "select": { "group": group } });
+    for _ in 0..3 {
+        request["after"] = cluster.bulk(&request).await["next"].take();
+    }
+    let work = view.counters().take().total;
+
+    assert_eq!(cluster.get(0, &format!("/v1/groups/{group}")).await.ok()["counts"]["canceled"], 2_001);
+    work
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_cancel_of_group_does_not_visit_its_waiters_for_each_chunk() {
+    let cluster = TestCluster::formed(1).await;
+
+    let few = cancellation_work(&cluster, "few", 2).await;
+    let many = cancellation_work(&cluster, "many", 1_000).await;
+
+    assert!(many <= few + 1_000 * read_budget::JOB, "{few}, then {many}");
+    cluster.end().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn endless_reader_lets_writes_pass_and_stops_with_its_client_or_its_access() {
     let cluster = TestCluster::formed(1).await;

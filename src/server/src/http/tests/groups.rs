@@ -1,6 +1,9 @@
 //! GET /v1/groups and /v1/groups/{name}.
 
+use futures::FutureExt;
+
 use super::*;
+use crate::waiters::GroupWaiter;
 
 const MEMBER: &str = r#"{"kind": "x", "groups": ["night"]}"#;
 
@@ -28,6 +31,32 @@ async fn group_wait_returns_outcome_once_settled() {
     // The group stays listed, but is no longer active.
     assert_eq!(cluster.get(0, "/v1/groups").await.ok()["groups"], json!([settled]));
     assert_eq!(cluster.get(0, "/v1/groups?active=true").await.ok()["groups"], json!([]));
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn group_wait_is_woken_by_its_member_and_batch_but_not_by_other_jobs() {
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit(MEMBER).await;
+    let mut waiter = GroupWaiter::new(&cluster.nodes[0].waiters, "night");
+    waiter.changed(Some(JobId(1))).await;
+
+    // A listener has handled each entry before the next one is applied.
+    let other = cluster.submit(r#"{"kind": "x"}"#).await;
+    cluster.run(other, success()).await;
+    assert_eq!(waiter.changed(Some(JobId(1))).now_or_never(), None);
+
+    cluster.claim_and_start(1).await;
+    tokio::time::timeout(TEST_TIMEOUT, waiter.changed(Some(JobId(1)))).await.expect("the member has changed");
+    drop(waiter);
+
+    // The new batch is empty, and the running member does not change.
+    let new_batch = async {
+        cluster.wait_for_metric(0, "raftq_waiting_for_jobs 1").await;
+        cluster.post(0, "/v1/groups/night/batches", "").await.ok();
+    };
+    let (response, ()) = tokio::join!(cluster.get(0, "/v1/groups/night?wait_ms=60000"), new_batch);
+    assert_eq!(response.ok()["settled"], true);
     cluster.end().await;
 }
 

@@ -68,6 +68,7 @@ use self::helpers::{
     final_failure, read_response, read_to_close, success, token_request,
 };
 use super::{BootstrapConfig, HttpConfig, LiveOutput, LocalPool, run};
+use crate::waiters::Waiters;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -83,6 +84,7 @@ struct TestNode {
     node: Option<Node>,
     stop: CancellationToken,
     server: JoinHandle<()>,
+    waiters: Arc<Waiters>,
 }
 
 /// An HTTP response.
@@ -137,6 +139,7 @@ impl TestCluster {
             node.serve_peers(peer);
 
             let stop = CancellationToken::new();
+            let waiters = Arc::<Waiters>::default();
             let config = HttpConfig {
                 node: node.clone(),
                 pool: Box::new(NoPool),
@@ -144,11 +147,11 @@ impl TestCluster {
                 tls: TlsPorts::default(),
                 administrators: None,
                 beginning: bootstrap.clone(),
-                waiters: Arc::default(),
+                waiters: Arc::clone(&waiters),
                 test_clock: None,
             };
             let server = tokio::spawn(run(api, config, stop.clone()));
-            nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, server });
+            nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, server, waiters });
         }
 
         let client = Client::builder(TokioExecutor::new()).build_http();

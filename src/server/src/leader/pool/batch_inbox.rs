@@ -82,7 +82,7 @@ mod tests {
 
     fn apply(listeners: &BatchListeners, index: u64, effect: Effect) {
         let entry = AppliedEntry { index, clocks: EntryClocks::default(), effects: vec![effect], activity: Vec::new() };
-        listeners.notify(&Arc::new(AppliedBatch { index, entries: vec![entry], skipped: false }));
+        listeners.notify(&Arc::new(AppliedBatch { index, entries: vec![entry], ..AppliedBatch::default() }));
     }
 
     fn ready(queue: &str) -> Effect {

@@ -263,7 +263,7 @@ impl LeaderHarness {
         let batch = AppliedBatch {
             index,
             entries: vec![AppliedEntry { index, clocks, effects: applied.effects, activity: Vec::new() }],
-            skipped: false,
+            ..AppliedBatch::default()
         };
         // Notifying under the lock preserves log order.
         self.0.applied.notify(&Arc::new(batch));

@@ -191,6 +191,9 @@ impl CancelCascade {
         let is_awaited = Waiters::default().visit_groups_of(state, canceled).next().is_some();
         if is_awaited {
             self.checks.push(CascadeCheck::GroupMember(canceled));
+        }
+        // Waiters that accept any outcome remain, so each chunk of a large cancellation would visit them again.
+        if is_awaited && state.can_group_waiters_reject(canceled) {
             let waiters = self.visited.visit_groups_of(state, canceled);
             self.checks.extend(waiters.map(|id| CascadeCheck::GroupWaiter { id, member: canceled }));
         }

@@ -34,9 +34,14 @@ pub async fn waiters_first(
     cursor: BulkCursor,
     chunk: &BulkChunk,
 ) -> Result<Vec<(JobId, Index)>, ApiError> {
+    let later_chunks = chunk.next.filter(|_| cursor.is_descending()).map(|last| cursor.advanced_to(last));
+    // One command needs no order, and the waiters that are not selected would be visited again for each chunk.
+    if chunk.chosen.len() <= CHUNK_MAX && !may_have_waiters(call, selection, later_chunks, chunk.index).await? {
+        return Ok(chunk.chosen.clone());
+    }
+
     let mut versions: BTreeMap<JobId, Index> = chunk.chosen.iter().copied().collect();
     let ids: Vec<JobId> = versions.keys().copied().collect();
-    let later_chunks = chunk.next.filter(|_| cursor.is_descending()).map(|last| cursor.advanced_to(last));
 
     let view = call.view_at(Consistency::Local, chunk.index, call.context.deadline).await?;
     let reader = call.run_reader(view, move |view| {
@@ -51,6 +56,23 @@ pub async fn waiters_first(
         versions.extend(selection.filter_matching(call, ids.to_vec()).await?.chosen);
     }
     Ok(order.into_iter().filter_map(|id| versions.remove_entry(&id)).collect())
+}
+
+/// Returns false if no selected job in the range waits for anything.
+async fn may_have_waiters(
+    call: &ApiRequest,
+    selection: &BulkSelection,
+    range: Option<BulkCursor>,
+    index: u64,
+) -> Result<bool, ApiError> {
+    let Some(BulkCursor { after, before: Some(before), .. }) = range else { return Ok(false) };
+
+    let view = call.view_at(Consistency::Local, index, call.context.deadline).await?;
+    let ids: Vec<JobId> = view.step(|state, _| state.possible_waiters(after..before).take(CHUNK_MAX).collect());
+    if ids.is_empty() || ids.len() == CHUNK_MAX {
+        return Ok(!ids.is_empty());
+    }
+    Ok(!selection.filter_matching(call, ids).await?.chosen.is_empty())
 }
 
 /// Replaces each job that has continued since it was selected with its latest job.

@@ -34,13 +34,17 @@ use crate::{
         groups::{GroupFilter, GroupReader},
         jobs::read::{AtIndex, query_state},
         plan::{Planner, Submitter},
+        stepwise::Stepwise,
     },
+    waiters::GroupWaiter,
 };
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1_000;
 /// The minimum interval between reads while a request waits for a group to settle.
 const REREAD_INTERVAL: Duration = Duration::from_millis(50);
+/// The time for the read that follows the end of a wait.
+const REREAD_TIME: Duration = Duration::from_secs(1);
 
 pub async fn list(QueryParams(params): QueryParams<GroupListQuery>, call: ApiRequest) -> JsonResult<GroupListResponse> {
     let limit = params.limit.unwrap_or(LIMIT_DEFAULT);
@@ -62,22 +66,32 @@ pub async fn show(
     }
 
     let until = Instant::now() + Duration::from_millis(params.wait_ms);
-    let mut applied = call.http.waiters.events.subscribe();
+    let mut waiter = GroupWaiter::new(&call.http.waiters, &name);
     let mut view = call.view().await?;
     loop {
         let wanted = name.clone();
         let next_read = Instant::now() + REREAD_INTERVAL;
-        let AtIndex { index, value } =
-            read_groups(&call, view, move |reader, view| reader.describe(view, &wanted)).await?;
-        let group = value.ok_or_else(|| ApiError::new(ErrorCode::NotFound, format!("there is no group '{name}'")))?;
+        let read = move |reader: &GroupReader<'_>, view: &StateView| {
+            view.step(|state, rows| {
+                let group = reader.describe(state, rows, &wanted)?;
+                let member = (!group.settled && params.wait_ms > 0).then(|| reader.active_member(state, rows, &wanted));
+                Some((group, member.flatten()))
+            })
+        };
+        let AtIndex { index, value } = read_groups(&call, view, read).await?;
+        let (group, member) =
+            value.ok_or_else(|| ApiError::new(ErrorCode::NotFound, format!("there is no group '{name}'")))?;
 
-        let is_final = group.settled || call.http.waiters.is_shut_down();
-        if is_final || !matches!(call.wait(until, applied.changed()).await, Some(Ok(()))) {
+        if group.settled || call.http.waiters.is_shut_down() || Instant::now() >= until {
+            return Ok(JsonResponse::json(&group).at_index(index));
+        }
+        // Other members may have changed by the deadline, so the response needs another read.
+        if call.wait(until, waiter.changed(member)).await.is_none() && Instant::now() < until {
             return Ok(JsonResponse::json(&group).at_index(index));
         }
 
         tokio::time::sleep_until(next_read.min(until)).await;
-        view = call.view_at(Consistency::Local, index, until.max(call.context.deadline)).await?;
+        view = call.view_at(Consistency::Local, index, (until + REREAD_TIME).max(call.context.deadline)).await?;
     }
 }
 
