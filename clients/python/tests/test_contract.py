@@ -270,7 +270,7 @@ def check_workflows(contract: Contract) -> None:
     """Runs a workflow with a step of each type, and reads the results of other jobs."""
     invoke = contract.invoke
     invoke("submitJobs", body={"queue": "flow", "kind": "order"})
-    job, lease = claim(contract, "flow", start=True, steps=True)
+    job, lease = claim(contract, "flow", start=True, steps=True, step_outcomes=True)
 
     done = [{"name": "list", "type": "run", "result": [1], "wall_ms": 1}, {"name": "pay", "type": "run", "error": "declined"}]
     waits = [
@@ -291,7 +291,7 @@ def check_workflows(contract: Contract) -> None:
     invoke("listSteps", job, after=invoke("listSteps", job, limit=1)["next"])
     invoke("summarizeSteps", job)
 
-    job, lease = claim(contract, "flow", start=True, steps=True)
+    job, lease = claim(contract, "flow", start=True, steps=True, step_outcomes=True)
     assert len(invoke("replaySteps", job, lease=lease)["children"]) == 2
     invoke("replaySteps", job, lease=lease + 1, expect=409)
     failure = {"do": "finish", "outcome": "failure", "fail_reason": "step_failed", "failed_steps": ["parts"]}
