@@ -65,10 +65,9 @@ type batch struct {
 
 // A batchResponse is the response of POST /v1/jobs, POST /v1/leases or POST /v1/claim.
 type batchResponse struct {
-	Results       []itemResult `json:"results"`
-	Jobs          []grant      `json:"jobs"`
-	WaitedMs      int64        `json:"waited_ms"`
-	FailedHolders []int64      `json:"failed_holders"`
+	Results  []itemResult `json:"results"`
+	Jobs     []grant      `json:"jobs"`
+	WaitedMs int64        `json:"waited_ms"`
 }
 
 type itemResult struct {
@@ -79,20 +78,12 @@ type itemResult struct {
 	Differs          []string          `json:"differs"`
 	Outcome          SubmitOutcome     `json:"outcome"`
 	LimitDifferences []limitDifference `json:"limit_differences"`
-	// hasFailed is set if the response lists the job among its failed holders.
-	hasFailed bool
 
 	stopOrder
 	LeaseMs int64 `json:"lease_ms"`
 	// Steps and Failures belong to the result of a record.
 	Steps    *stepPage `json:"steps"`
 	Failures int       `json:"failures"`
-}
-
-func (r *batchResponse) result(index int) itemResult {
-	result := r.Results[index]
-	result.hasFailed = slices.Contains(r.FailedHolders, result.ID)
-	return result
 }
 
 func newBatchItem(body []byte) *batchItem {
@@ -244,7 +235,7 @@ func (b *batcher) settle(sent *batch, response *batchResponse, err error, interr
 		item.batch = nil
 		switch {
 		case err == nil:
-			item.finish(response.result(index), nil)
+			item.finish(response.Results[index], nil)
 		case !split && !interrupted:
 			item.finish(itemResult{}, err)
 		case item.contextErr != nil:

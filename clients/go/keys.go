@@ -2,10 +2,24 @@ package raftq
 
 import (
 	"crypto/rand"
+	"crypto/sha256"
 	"encoding/hex"
 	"strconv"
+	"strings"
 	"sync"
 )
+
+const maxKeyBytes = 200
+
+// plainKeyName returns the header's value for an application's own key. The cluster would take "order/17" for a counter,
+// and a header cannot carry every text.
+func plainKeyName(key string) string {
+	if len(key) <= maxKeyBytes && !strings.ContainsFunc(key, func(r rune) bool { return r <= ' ' || r > '~' || r == '/' }) {
+		return key
+	}
+	digest := sha256.Sum256([]byte(key))
+	return hex.EncodeToString(digest[:])
+}
 
 // A keySequence generates the idempotency keys NAME/1, NAME/2 and so on.
 type keySequence struct {

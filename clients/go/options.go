@@ -63,11 +63,11 @@ func GracePeriod(period time.Duration) Option {
 // A shutdown that interrupts the handler counts as a loss.
 func AtMostOnce() Option { return func(s *Spec) { s.AtMostOnce = true } }
 
-// Unique allows only one unfinished job with this key. A duplicate submission returns the existing job, even if that
-// job is buried. See [OnConflict] and [OnFailure].
+// Unique allows only one unfinished job with this key. A duplicate submission returns the existing job, and retries
+// it if it has failed. See [OnConflict] and [OnFailure].
 func Unique(key string) Option { return func(s *Spec) { s.Unique = key } }
 
-// OnConflict sets what happens if another job has the [Unique] key. The default is [ConflictKeep].
+// OnConflict sets what happens if another job has the [Unique] key. The default is [ConflictRetryFailed].
 func OnConflict(policy ConflictPolicy) Option { return func(s *Spec) { s.OnConflict = policy } }
 
 // Tenant sets the party on whose behalf the job runs. In a fair queue, tenants take turns.

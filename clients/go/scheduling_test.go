@@ -29,7 +29,7 @@ func TestSubmit_WithConflictPolicies_ReportsEachOutcome(t *testing.T) {
 	e.work(failOnEmpty)
 	e.awaitFailure(created)
 
-	retried := e.submit("c", key, raftq.OnConflict(raftq.ConflictRetryFailed))
+	retried := e.submit("c", key)
 	assertEqual(t, must(created.Wait(e.ctx)), "c")
 	assertEqual(t, []raftq.SubmitOutcome{created.Outcome, existing.Outcome, replaced.Outcome, retried.Outcome},
 		[]raftq.SubmitOutcome{raftq.OutcomeCreated, raftq.OutcomeExisting, raftq.OutcomeReplaced, raftq.OutcomeRetried})

@@ -7,7 +7,6 @@ import (
 	"os"
 	"slices"
 	"strconv"
-	"strings"
 )
 
 // A Batch is a list of jobs that are submitted in one request.
@@ -140,7 +139,7 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
 	call := c.transport.newCall(request{
-		method: http.MethodPost, path: "/v1/jobs", body: body, key: batch.IdempotencyKey, parentJob: runningJob(ctx),
+		method: http.MethodPost, path: "/v1/jobs", body: body, key: plainKeyName(batch.IdempotencyKey), parentJob: runningJob(ctx),
 	})
 	defer call.close()
 	response, err := call.runBatch(ctx, len(batch.Jobs))
@@ -149,8 +148,8 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	}
 
 	results := make([]SubmitResult, len(response.Results))
-	for index := range response.Results {
-		results[index] = c.toSubmitResult(response.result(index))
+	for index, result := range response.Results {
+		results[index] = c.toSubmitResult(result)
 	}
 	if batch.Atomic {
 		return results, atomicFailure(results)
@@ -159,11 +158,6 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 }
 
 func encodeBatch(batch *Batch) ([]byte, error) {
-	key := batch.IdempotencyKey
-	if key != strings.TrimSpace(key) || strings.ContainsFunc(key, func(r rune) bool { return r < ' ' || r == 0x7f }) {
-		return nil, newError(ErrInvalid, "cannot use the idempotency key %q: remove control characters and outer spaces", key)
-	}
-
 	jobs := make([]json.RawMessage, len(batch.Jobs))
 	for index, spec := range batch.Jobs {
 		var err error
@@ -206,9 +200,6 @@ func (c *Client) toSubmitResult(r itemResult) SubmitResult {
 
 	for _, difference := range r.LimitDifferences {
 		c.limitWarnings.log(c.transport.logger, difference)
-	}
-	if r.hasFailed {
-		c.holderWarnings.log(c.transport.logger, r.ID)
 	}
 
 	return SubmitResult{ID: r.ID, Existed: r.Existed, Outcome: r.Outcome, Differs: r.Differs}

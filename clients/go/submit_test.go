@@ -72,7 +72,6 @@ func TestSubmit_UnusableInput_FailsLocally(t *testing.T) {
 		want error
 	}{
 		{raftq.Spec{Kind: "k", Args: math.NaN()}, raftq.ErrInvalid},
-		{raftq.Spec{Kind: "k", IdempotencyKey: "a\nb"}, raftq.ErrInvalid},
 		{raftq.Spec{Kind: "k", Args: strings.Repeat("x", 16<<20)}, raftq.ErrTooLarge},
 	} {
 		_, err := client.Submit(context.Background(), test.spec)

@@ -7,7 +7,7 @@ import uuid
 from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
-from typing import IO, Any, TypeVar
+from typing import Any, TypeVar
 
 from local_cluster import Cluster, clean_environment
 
@@ -86,13 +86,12 @@ class Scenario:
         client: Client | None = None,
         timeout_ms: int = int(PATIENCE_S * 1000),
         environment: dict[str, str] | None = None,
-        log: IO[bytes] | None = None,
     ) -> Driver:
         """Starts a driver, by default for the client under test and with the proxy's addresses."""
         variables = clean_environment() | {"TMPDIR": str(self.directory)} | (environment or {})
         variables["RAFTQ_SERVER"] = ",".join(servers or self.proxy.addresses.values())
         variables["CONFORMANCE_TIMEOUT_MS"] = str(timeout_ms)
-        driver = Driver(driver_command(client or self.client), variables, log=log)
+        driver = Driver(driver_command(client or self.client), variables)
         self._resources.callback(driver.close)
         self._drivers.append(driver)
         return driver

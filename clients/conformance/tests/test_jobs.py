@@ -9,7 +9,7 @@ from local_cluster import clean_environment
 
 from runner.clients import PYTHON_SCRIPT, Client, find_clients
 from runner.messages import Request, Response
-from runner.polling import PATIENCE_S, until
+from runner.polling import PATIENCE_S
 from runner.proxy import Forward
 from runner.scenario import Scenario, timing_sensitive
 
@@ -56,7 +56,7 @@ def test_submit_stores_fields_without_envelope(scenario: Scenario) -> None:
     assert canonical(job["ops"][0]["args"]) == canonical(PAYLOADS[0])
 
 
-def test_submit_absorbed_by_failed_job_warns(scenario: Scenario) -> None:
+def test_submit_with_key_of_failed_job_retries_it(scenario: Scenario) -> None:
     spec = scenario.spec(unique=scenario.queue)
     job_id = scenario.enqueue(unique=scenario.queue)
     (grant,) = scenario.cluster.request("POST", "/v1/claim", {"worker": {"id": scenario.queue}, "ids": [job_id], "start": True})[
@@ -64,12 +64,9 @@ def test_submit_absorbed_by_failed_job_warns(scenario: Scenario) -> None:
     ]
     failure = {"do": "finish", "outcome": "failure", "fail_reason": "error", "retryable": False}
     scenario.cluster.request("POST", "/v1/leases", {"items": [{"job": job_id, "lease": grant["lease"], **failure}]})
-    log = scenario.directory / f"{scenario.queue}.log"
 
-    driver = scenario.driver(log=scenario.enter(log.open("wb")))
-
-    assert driver.ok("submit", job=spec) == {"job": job_id, "existed": True}
-    until("the warning", lambda: "has failed and still holds the unique key" in log.read_text())
+    assert scenario.driver().ok("submit", job=spec) == {"job": job_id, "existed": True}
+    assert scenario.job(job_id)["status"] == "queued"
 
 
 def test_submit_with_worker_options_delivers_them_in_grant(scenario: Scenario) -> None:

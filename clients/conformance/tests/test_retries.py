@@ -160,6 +160,18 @@ def test_submit_after_stored_error_uses_new_key(scenario: Scenario) -> None:
     assert [job["id"] for job in scenario.jobs()] == [submitted["job"]]
 
 
+def test_submit_with_any_text_as_key_creates_one_job_per_key(scenario: Scenario) -> None:
+    endings = ["/90210", "/17", "/017", " ", "\r\nhost: b", "\u00e9", "k" * 300]
+    driver = scenario.driver()
+
+    first, second = (
+        [driver.ok("submit", job=scenario.spec(), key=scenario.queue + end)["job"] for end in endings] for _ in range(2)
+    )
+
+    assert len(set(first)) == len(endings)
+    assert first == second
+
+
 def test_submit_twice_with_caller_key_creates_one_job(scenario: Scenario) -> None:
     key = f"order-{scenario.queue}"
     ids = {scenario.driver().ok("submit", job=scenario.spec(args={"a": 1, "b": 2}), key=key)["job"] for _ in range(2)}

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 from fake_node import Mock
 
@@ -16,46 +14,6 @@ def client() -> raftq.Client:
     """A client whose address has no server, in a process that has not warned yet."""
     warn_once.cache_clear()
     return raftq.Client("127.0.0.1:1")
-
-
-@pytest.mark.parametrize(
-    ("options", "argument", "count"),
-    [
-        ({"unique_call": True}, 1, 1),
-        ({"debounce_ms": 1000}, 1, 1),
-        ({"unique_call": True, "kind": "report"}, 1, 1),
-        ({"unique_call": True}, ["acme", {"customer": 17}], 0),
-        ({"debounce_ms": 1000, "unique": "written"}, 1, 0),
-        ({}, 1, 0),
-    ],
-)
-def test_derived_key_that_omits_the_tenant_warns_once(
-    client: raftq.Client, caplog: pytest.LogCaptureFixture, options: dict[str, Any], argument: Any, count: int
-) -> None:
-    report = client.task("report", **options)(lambda _: None)
-
-    specs = [report.using(tenant=tenant).spec(argument) for tenant in ("acme", "17")]
-
-    assert caplog.text.count("tenants share the jobs of report") == count
-    assert [spec.get("unique") for spec in specs] == [report.spec(argument).get("unique")] * 2
-
-
-@pytest.mark.parametrize(
-    ("rerun_on_loss", "outcome", "count"), [(False, "retried", 2), (False, "existing", 0), (True, "retried", 0)]
-)
-def test_retry_of_job_that_must_not_run_twice_warns_each_time(
-    mock: Mock, caplog: pytest.LogCaptureFixture, rerun_on_loss: bool, outcome: str, count: int
-) -> None:
-    spec: Any = {"kind": "capture", "unique": "order-1", "on_conflict": "skip_succeeded", "rerun_on_loss": rerun_on_loss}
-    result = {"ok": True, "id": 7, "existed": True, "outcome": outcome}
-    mock.answers = [(200, {"results": [result]}), (200, {"results": [{**result, "id": 6}, result]})]
-
-    with raftq.Client(mock.address) as client:
-        client.submit(**spec)
-        client.submit_all([{**spec, "unique": "order-2", "rerun_on_loss": True}, spec])
-
-    assert caplog.text.count("runs again") == count
-    assert caplog.text.count("job 7 runs again") == count
 
 
 @pytest.mark.parametrize(

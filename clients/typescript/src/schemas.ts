@@ -1493,6 +1493,7 @@ export type RowVersion = {
   is_unique_key?: boolean;
   key: string;
   revision?: string;
+  tenant?: string;
 };
 
 export type RowsHash = {

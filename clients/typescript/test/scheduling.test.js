@@ -41,7 +41,7 @@ test("submit_with_conflict_policies_reports_each_outcome", async (t) => {
   jobs.push(await raftq.submit(task, null, { unique, onConflict: "replace" }));
   work(failOnNull);
   await assert.rejects(jobs[0].result(), JobFailedError);
-  jobs.push(await raftq.submit(task, 3, { unique, onConflict: "retry_failed" }));
+  jobs.push(await raftq.submit(task, 3, { unique }));
   assert.equal(await jobs[0].result(), 3);
   assert.deepEqual(
     jobs.map((job) => job.outcome),

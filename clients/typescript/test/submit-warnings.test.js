@@ -28,21 +28,6 @@ for (const [name, [options, expectedCodes]] of Object.entries(CASES)) {
   });
 }
 
-test("submit_that_retries_a_job_that_must_not_run_twice_warns_each_time", async (t) => {
-  const warn = t.mock.method(process, "emitWarning", () => undefined);
-  const results = [{ ok: true, id: 7, existed: true, outcome: "retried" }];
-  const submitter = new Submitter(new Api({ send: async () => ({ results }) }, 60_000));
-  const capture = defineJob("capture", { unique: "order-1", onConflict: "skip_succeeded" });
-
-  await submitter.submit(capture.with(null), {});
-  assert.equal(warn.mock.callCount(), 0);
-
-  await submitter.submit(capture.with(null, { rerunOnLoss: false }), {});
-  await submitter.submitBatch([capture.with(null, { rerunOnLoss: false })], { atomic: true });
-  const codes = warn.mock.calls.map((call) => call.arguments[1].code);
-  assert.deepEqual(codes, ["unrepeatable_retried", "unrepeatable_retried"]);
-});
-
 test("submit_with_limits_that_drop_a_declared_limit_warns_once", async (t) => {
   const warn = t.mock.method(process, "emitWarning", () => undefined);
   const submitter = new Submitter(new Api({ send: async () => ({ results: [{ ok: true, id: 7 }] }) }, 60_000));

@@ -5,6 +5,16 @@
 
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use raftq_api::text_digest;
+use raftq_types::limits::NAME_BYTES_MAX;
+
+/// Returns the header's value for an application's own key. The cluster would take `order/17` for a counter, and a
+/// header cannot carry every text.
+pub(crate) fn plain_name(key: Arc<str>) -> Arc<str> {
+    let is_plain = key.len() <= NAME_BYTES_MAX && key.bytes().all(|byte| byte.is_ascii_graphic() && byte != b'/');
+    if is_plain { key } else { text_digest(&key).into() }
+}
+
 #[derive(Default)]
 pub(super) struct KeyPool {
     /// A stack, so that a client uses few names and the cluster's table of names stays small.

@@ -339,7 +339,11 @@ rules! {
         /// Retention keeps the children that a retry of their parent would otherwise start over.
         retention_spares_children,
     }
-    16 => {}
+    16 => {
+        /// A unique key never joins the work of different tenants, kinds or users, changed work starts without the old
+        /// checkpoint, and no submission retries a job that must not run twice.
+        keys_separate_work,
+    }
 }
 
 impl FeatureLevel {

@@ -552,3 +552,27 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
     let again = format!("raftq group new-batch p; {}; raftq wait -g p", list("echo part >> ran"));
     assert_eq!(bash(&cluster, &again).code, 0);
 }
+
+#[test]
+fn submit_once_for_two_tenants_runs_each_table_once() {
+    let cluster = Cluster::of_one();
+    bash(&cluster, r"printf 'month\nmay\njune\n' > months.csv");
+    let submit = |tenant: &str, flag: &str| {
+        let command = "--shell 'echo {month} >> ran'";
+        let output =
+            bash(&cluster, &format!("raftq submit --once --table months.csv --tenant {tenant} {flag} {command}"));
+        assert_eq!(output.code, 0, "{}", output.stderr);
+        output.stderr
+    };
+
+    for expected in ["2 new", "0 new"] {
+        for tenant in ["acme", "globex"] {
+            for flag in ["--dry-run", "--wait"] {
+                let notes = submit(tenant, flag);
+                assert!(notes.contains(expected) && !notes.contains("lacks"), "{tenant} {flag}: {notes}");
+            }
+        }
+    }
+    let jobs = bash(&cluster, "raftq list -o tenant,index; raftq list -o groups | sort -u | wc -l; wc -l < ran").stdout;
+    assert_eq!(jobs, "acme\t1\nacme\t2\nglobex\t1\nglobex\t2\n2\n4\n");
+}

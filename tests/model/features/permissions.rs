@@ -142,8 +142,10 @@ fn resubmit_key_of_another_user_never_changes_that_job() {
         }
 
         let before = replica.job(id).clone();
-        stranger.submit(&mut replica, new.clone());
-        assert_eq!(*replica.job(id), before, "{policy:?}");
+        for spec in [new.clone(), Spec { ops: spec().ops, ..new.clone() }] {
+            stranger.run(&mut replica, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false });
+            assert_eq!(*replica.job(id), before, "{policy:?}");
+        }
 
         owner.submit(&mut replica, new.clone());
         assert_eq!(replica.spec(id).expect("the job exists").ops, new.ops, "{policy:?}");

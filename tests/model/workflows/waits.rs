@@ -213,10 +213,11 @@ fn resubmit_failed_job_with_steps_keeps_its_payload() {
 
         let mut changed = keyed.clone();
         changed.ops[0].payload = Payload::Text("another order".into());
-        let jobs = vec![Ok(changed.into())];
-        replica.accept(Command::SubmitAgain { jobs, atomic: true, earlier: id });
+        for (spec, status) in [(changed, Status::Buried), (keyed.clone(), Status::Queued)] {
+            replica.accept(Command::SubmitAgain { jobs: vec![Ok(spec.into())], atomic: true, earlier: id });
+            assert_eq!(replica.status(id), status);
+        }
 
-        assert_eq!(replica.status(id), Status::Queued);
         assert_eq!(replica.live_jobs().count(), 1);
         assert_eq!(replica.spec(id).expect("the job exists").ops, keyed.ops);
     }

@@ -273,12 +273,9 @@ def count_changes(outcome):
     return sum(result["ok"] and result.get("changed", True) for result in response["results"])
 
 
-def test_submission_absorbed_by_hidden_failed_job_warns(new_job_set, colleague):
+def test_submission_with_key_of_hidden_failed_job_is_rejected(new_job_set, colleague):
     job_set = new_job_set()
     holder = job_set.add("buried", colleague, unique=job_set.name)
 
-    response = job_set.user.api.call("POST", "/v1/jobs", {"kind": "page", "unique": job_set.name, "on_conflict": "retry_failed"})
-    job_set.user.run("submit", "--unique", job_set.name, "--", "true")
-
-    assert response["failed_holders"] == [holder]
-    assert f"job {holder} has failed" in job_set.user.last_notes
+    with pytest.raises(Rejected, match=f"job {holder} has it and has failed"):
+        job_set.user.api.call("POST", "/v1/jobs", {"kind": "page", "args": FIRST_PAGE, "unique": job_set.name})

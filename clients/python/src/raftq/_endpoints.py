@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import functools
 import logging
-import time
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
@@ -23,7 +22,6 @@ WAIT_MS_MAX = 60_000
 PAGE = 1000
 # The number of distinct limit warnings to remember, so that each is logged only once.
 WARNINGS_REMEMBERED = 1024
-HOLDER_WARNING_PERIOD_S = 10.0
 
 
 class Submitted(tuple[int, bool]):
@@ -52,8 +50,7 @@ class BulkResult(NamedTuple):
 
 def submit(spec: Mapping[str, Any]) -> Request[Submitted]:
     body = to_json(serialize_spec(spec))
-    read = _only_unrepeatable_result if spec.get("rerun_on_loss") is False else _only_result
-    return Request("POST", "/v1/jobs", body, read, headers=parent_header())
+    return Request("POST", "/v1/jobs", body, _only_result, headers=parent_header())
 
 
 def submit_encoded(jobs: list[bytes], key: str) -> Request[list[Submitted | ApiError]]:
@@ -73,40 +70,14 @@ def submit_all(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Reques
 
 def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Request[list[Submitted | ApiError]]:
     # Encode each spec immediately, because a generator may mutate the same object for its next item.
-    jobs: list[bytes] = []
-    unrepeatable_positions = []
-    for spec in specs:
-        if spec.get("rerun_on_loss") is False:
-            unrepeatable_positions.append(len(jobs))
-        jobs.append(to_json(serialize_spec(spec)))
-
-    def read(response: Fields) -> list[Submitted | ApiError]:
-        for position in unrepeatable_positions:
-            _warn_if_retried(response["results"][position])
-        return _results(response)
-
+    jobs = [to_json(serialize_spec(spec)) for spec in specs]
     body = b'{"jobs":[%b],"atomic":%b,"once":%b}' % (b",".join(jobs), to_json(atomic), to_json(once))
-    return Request("POST", "/v1/jobs", body, read, headers=parent_header())
+    return Request("POST", "/v1/jobs", body, _results, headers=parent_header())
 
 
 def _only_result(response: Fields) -> Submitted:
     _log_warnings(response)
     return _submitted(response["results"][0])
-
-
-def _only_unrepeatable_result(response: Fields) -> Submitted:
-    _warn_if_retried(response["results"][0])
-    return _only_result(response)
-
-
-def _warn_if_retried(result: Fields) -> None:
-    """Checks the result for a job that must not run twice."""
-    if result.get("outcome") == "retried":
-        logger.warning(
-            "job %s runs again despite rerun_on_loss=False: it had failed, and this submission has retried it; "
-            "to leave such a job failed, submit it with on_conflict='keep'",
-            result["id"],
-        )
 
 
 def _results(response: Fields) -> list[Submitted | ApiError]:
@@ -125,18 +96,6 @@ def _submitted(result: Fields) -> Submitted:
 def _log_warnings(response: Fields) -> None:
     for warning in response.get("warnings", ()):
         warn_once(warning)
-    for job_id in response.get("failed_holders", ()):
-        _warn_of_failed_holder(job_id, time.monotonic() // HOLDER_WARNING_PERIOD_S)
-
-
-@functools.lru_cache(WARNINGS_REMEMBERED)
-def _warn_of_failed_holder(job_id: int, _period: float) -> None:
-    """The period is part of the cache's key, so a burst of duplicates shares one warning."""
-    logger.warning(
-        "no job was submitted: job %(id)s has failed and still holds the unique key; "
-        "run `raftq retry %(id)s`, or choose another on_conflict policy",
-        {"id": job_id},
-    )
 
 
 @functools.lru_cache(WARNINGS_REMEMBERED)

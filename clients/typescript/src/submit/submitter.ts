@@ -58,7 +58,7 @@ export class Submitter {
           ? [await this.#batchers.submit(spec, settings.signal, runningJobId())]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
-      return this.#toJob<Result>(result, draft);
+      return this.#toJob<Result>(result);
     });
   }
 
@@ -168,9 +168,7 @@ export class Submitter {
     const body = `{"jobs":[${specs.join(",")}]${atomic ? ',"atomic":true' : ""}${once ? ',"once":true' : ""}}`;
     const results = sent.length > 0 ? await this.#post(body, sent.length, settings) : [];
     if (atomic) throwFirstCause(results);
-    const outcomes = new Map(
-      results.map((result, index) => [sent[index], this.#toOutcome(result, sent[index]?.draft)]),
-    );
+    const outcomes = new Map(results.map((result, index) => [sent[index], this.#toOutcome(result)]));
     return items.flatMap((item) => item.outcome ?? outcomes.get(item) ?? []);
   }
 
@@ -179,15 +177,14 @@ export class Submitter {
     return readSubmission(await this.api.dispatch(call, signal), count);
   }
 
-  #toJob<Result>(submitted: Submitted, draft: JobDraft | undefined): Job<Result> {
-    if (submitted.outcome === "retried" && draft) this.#warnings.checkRetry(draft, submitted.id);
+  #toJob<Result>(submitted: Submitted): Job<Result> {
     for (const difference of submitted.limit_differences ?? []) this.#warnings.reportLimit(difference);
     return new Job(this.api, submitted.id, submitted);
   }
 
-  #toOutcome(result: SubmitResult, draft: JobDraft | undefined): PromiseSettledResult<Job> {
+  #toOutcome(result: SubmitResult): PromiseSettledResult<Job> {
     return result.ok
-      ? { status: "fulfilled", value: this.#toJob(result, draft) }
+      ? { status: "fulfilled", value: this.#toJob(result) }
       : { status: "rejected", reason: errorFromWire(result.error) };
   }
 }

@@ -28,14 +28,6 @@ export class SubmitWarnings {
     this.#emit("limit_dropped", kind, `a submission ${problem}; repeat those entries in the list to keep them`);
   }
 
-  /** This warning is repeated, because each retry can repeat an effect. */
-  checkRetry({ rerunOnLoss, spec }: JobDraft, id: number): void {
-    if ((spec?.rerun_on_loss ?? rerunOnLoss) !== false) return;
-    const problem = `job ${id} runs again although rerunOnLoss is false: it had failed, and this submission has retried it`;
-    const hint = 'to leave such a job failed, submit it with onConflict: "keep"';
-    process.emitWarning(`${problem}; ${hint}`, { type: "RaftqWarning", code: "unrepeatable_retried" });
-  }
-
   reportLimit({ name, requested, actual }: LimitDifference): void {
     const problem =
       actual === null

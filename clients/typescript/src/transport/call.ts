@@ -1,10 +1,12 @@
 /** A logical request, and the interface through which the rest of the client sends requests. */
 
+import { createHash } from "node:crypto";
 import { RaftqError } from "../errors.js";
 import { invalid } from "../validate.js";
 
 const MAX_REQUEST_BYTES = 16 * 1024 * 1024;
-const VALID_KEY = /^(?! )[\x20-\x7e]{1,200}(?<! )$/;
+/** Other keys are sent as digests. The cluster would take `order/17` for a counter, and a header cannot carry every text. */
+const PLAIN_KEY = /^[!-.0-~]{1,200}$/;
 
 export type Method = "GET" | "POST" | "PUT" | "PATCH" | "DELETE";
 
@@ -46,10 +48,8 @@ export class Call {
     if (bytes > MAX_REQUEST_BYTES) {
       throw new RaftqError("too_large", `cannot send ${bytes} bytes: the limit is 16 MiB; store large data elsewhere`);
     }
-    if (key !== undefined && !VALID_KEY.test(key)) {
-      throw invalid("idempotencyKey", "expected 1 to 200 printable ASCII characters without surrounding spaces");
-    }
-    this.key = key;
+    if (key === "") throw invalid("idempotencyKey", "expected a text that is not empty");
+    this.key = key === undefined || PLAIN_KEY.test(key) ? key : createHash("sha256").update(key).digest("hex");
   }
 
   get isWrite(): boolean {

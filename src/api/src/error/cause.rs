@@ -94,6 +94,10 @@ impl CauseDetails {
             StateCause::VersionMismatch { id, version, .. } => (self.id, self.version) = (Some(id.0), Some(*version)),
             StateCause::NewKeyTaken { id }
             | StateCause::OwnKeyTaken { id }
+            | StateCause::KeyOfOtherTenant { id }
+            | StateCause::KeyOfOtherKind { id }
+            | StateCause::KeyOfOtherUser { id }
+            | StateCause::KeyOfFailedJob { id }
             | StateCause::NotReplaceable { id }
             | StateCause::Replaced { id }
             | StateCause::DependencyFailed { id, .. } => self.id = Some(id.0),

@@ -55,6 +55,9 @@ pub struct RowVersion {
     /// The row's groups. Its identity belongs to the first, which by default is the group in the path.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<Arc<str>>,
+    /// The row's tenant. Each tenant has its own job for a derived key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<Arc<str>>,
 }
 
 /// What submitting the rows with `once` would do.

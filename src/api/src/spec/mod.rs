@@ -70,7 +70,7 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("default" = "end")))]
     pub unique_until: Option<UniqueUntil>,
-    /// The default is `keep`, and `add_if_failed` in a schedule. `replace` and `skip_succeeded` require `unique`.
+    /// The default is `retry_failed`, but `add_if_failed` in a schedule, and `keep` for a child or with a signal. `replace` and `skip_succeeded` require `unique`.
     ///
     /// Like `unique_until`, this option is not stored with the job.
     #[serde(skip_serializing_if = "Option::is_none")]

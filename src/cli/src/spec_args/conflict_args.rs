@@ -15,7 +15,7 @@ pub struct ConflictArgs {
     /// What to do if a job with the same unique key exists. `keep` returns an unfinished job. `retry-failed` also retries
     /// a failed job with the new settings, and `skip-succeeded` also returns a job that has succeeded. `add-if-failed`
     /// adds a job if the existing job has failed. `replace` updates a job that has not started. Without --unique, the
-    /// key is derived from the command [default: retry-failed for one job, keep for a list]
+    /// key is derived from the command [default: retry-failed]
     #[arg(help_heading = "Deduplication", long, value_name = "POLICY", hide_possible_values = true)]
     on_conflict: Option<PolicyArg>,
     /// Start the job once this time has passed without another submission with the same unique key. Equivalent to

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftq_api::{Spec, command_key};
+use raftq_api::{Spec, command_key, text_digest};
 
 /// The variable that tells a job of an array or a table its index.
 pub const INDEX_VARIABLE: &str = "RAFTQ_INDEX";
@@ -25,7 +25,9 @@ impl SpecTemplate {
     pub fn grouped(mut spec: Spec, prefix: &str) -> Self {
         if spec.groups.is_empty() {
             // A resubmission with `--once` must use the group of the jobs that already exist.
-            let from_key = spec.unique.as_deref().and_then(|key| key.get(key.len().checked_sub(8)?..));
+            let key = spec.tenant.as_ref().and_then(|tenant| Some(text_digest(&(spec.unique.as_ref()?, tenant))));
+            let from_key =
+                key.as_deref().or(spec.unique.as_deref()).and_then(|key| key.get(key.len().checked_sub(8)?..));
             let suffix = from_key.map_or_else(|| format!("{:08x}", rand::random::<u32>()), str::to_owned);
             spec.groups.push(format!("{prefix}-{suffix}").into());
         }

@@ -1,18 +1,15 @@
 //! Writes the driver's messages, and maps the client's errors to the suite's codes.
 
-use std::fmt::Debug;
-
 use raftq_client::{ClientError, ResultError, WaitError, api::ErrorBody};
 use serde::Serialize;
 use serde_json::{Value, json};
-use tracing::{Event, Level, Subscriber, field::Field};
+use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::{Layer, layer::Context};
 
 #[derive(Serialize)]
 pub struct DriverError(ErrorBody);
 
-/// Turns the worker's log records about its contact with the cluster and its stuck handlers into events, and prints the
-/// warning about a failed job that holds a submitted key.
+/// Turns the worker's log records about its contact with the cluster and its stuck handlers into events.
 pub struct LogEvents;
 
 impl<S: Subscriber> Layer<S> for LogEvents {
@@ -24,8 +21,6 @@ impl<S: Subscriber> Layer<S> for LogEvents {
             && event.fields().any(|field| field.name() == "job")
         {
             emit(json!({ "event": "handler_stuck" }));
-        } else if event.metadata().target() == "raftq_client::jobs::holder_warnings" {
-            event.record(&mut |_: &Field, message: &dyn Debug| eprintln!("{message:?}"));
         }
     }
 }

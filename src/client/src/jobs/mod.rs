@@ -2,7 +2,6 @@
 
 mod group;
 mod handle;
-mod holder_warnings;
 mod info;
 mod limit_warnings;
 mod list;
@@ -15,7 +14,6 @@ mod waiter;
 
 pub use group::{GroupInfo, GroupOutcome};
 pub use handle::{JobFailure, JobHandle, WaitError};
-pub(crate) use holder_warnings::HolderWarnings;
 pub use info::{JobInfo, JobStatus};
 pub(crate) use limit_warnings::LimitWarnings;
 pub use list::JobFilter;

@@ -21,7 +21,7 @@ use crate::{
     Client, ClientError, EndpointCall,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::{ResponseError, unexpected_response},
-    running_job,
+    idempotency, running_job,
 };
 
 pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;
@@ -67,8 +67,6 @@ struct SubmitReceipt {
 #[derive(Deserialize)]
 struct SubmitResponse {
     results: Vec<ItemResult>,
-    #[serde(default)]
-    failed_holders: Vec<JobId>,
 }
 
 #[derive(Deserialize)]
@@ -176,7 +174,7 @@ impl Client {
         let mut call =
             self.endpoint(SubmitJobs).body(request).map_call(|call| call.sent_by_job(running_job::current()));
         if let Some(key) = key {
-            call = call.with_key(key);
+            call = call.with_key(idempotency::plain_name(key));
         }
         let results = self.send_submission(call).await?;
         if results.len() != request.jobs.len() {
@@ -192,9 +190,6 @@ impl Client {
         let response: SubmitResponse = call.fetch().await?;
         for difference in response.results.iter().flat_map(|result| &result.limit_differences) {
             self.shared.limit_warnings.log(difference);
-        }
-        for id in response.failed_holders {
-            self.shared.holder_warnings.log(id);
         }
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
     }

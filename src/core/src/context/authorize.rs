@@ -245,10 +245,13 @@ impl RequestView<'_> {
 }
 
 impl ApplyContext<'_> {
+    pub fn token_tenant(&self) -> Option<&Arc<str>> {
+        self.rights.as_ref()?.token.tenant.as_ref()
+    }
+
     /// Gives the spec the tenant that the request's token fixes, if any.
     pub fn apply_token_tenant(&self, spec: &mut Arc<Spec>) {
-        let fixed = self.rights.as_ref().and_then(|rights| rights.token.tenant.as_ref());
-        if let Some(tenant) = fixed.filter(|tenant| spec.tenant.as_ref() != Some(*tenant)) {
+        if let Some(tenant) = self.token_tenant().filter(|tenant| spec.tenant.as_ref() != Some(*tenant)) {
             Arc::make_mut(spec).tenant = Some(tenant.clone());
         }
     }

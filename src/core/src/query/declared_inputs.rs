@@ -68,7 +68,7 @@ pub fn has_had_its_run(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
 }
 
 /// Returns whether a change of inputs replaces this job. Only a user can release a hold, discard a workflow's steps or
-/// repeat a job whose outcome is unknown. The successor of a keyed job takes over its hold.
+/// repeat a job that must not run twice. The successor of a keyed job takes over its hold.
 pub fn is_repeatable(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
     if has_had_its_run(job, line, rules) {
         return false;
@@ -78,7 +78,7 @@ pub fn is_repeatable(job: &Job, line: LineIdentity, rules: &Rules) -> bool {
     }
 
     let passes_hold_on = line == LineIdentity::Revision && rules.keyed_work_converges;
-    (passes_hold_on || !job.is_on_hold()) && !job.has_steps() && !job.is_in_doubt()
+    (passes_hold_on || !job.is_on_hold()) && !job.has_steps() && !job.is_unrepeatable(rules)
 }
 
 /// Returns the dependencies through which a job has received, and accepted, an outcome other than a success.

@@ -10,6 +10,7 @@ pub mod groups;
 pub(crate) mod holders;
 pub mod jobs;
 mod joined_workers;
+pub mod key_owners;
 pub mod limits;
 pub mod lineage;
 pub mod once;

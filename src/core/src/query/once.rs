@@ -25,7 +25,7 @@ pub(crate) fn find_completed_after(
 ) -> Option<JobId> {
     let unique = spec.unique.as_ref()?;
     let minds_losses = !spec.policy.rerun_on_loss && level.rules().resubmission_skips_finished_lost_jobs;
-    let in_doubt = || minds_losses.then(|| find_in_doubt(changes, rows, unique))?.filter(|id| *id > after);
+    let in_doubt = || minds_losses.then(|| find_in_doubt(changes, rows, level, unique))?.filter(|id| *id > after);
     find_succeeded_after(changes, rows, unique, after).or_else(in_doubt)
 }
 
@@ -39,11 +39,11 @@ fn find_succeeded_after(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc
     successes.first_key().map(|keys::Succeeded(_, id)| id)
 }
 
-/// Returns the last finished job with this key, if that job failed with a lost attempt and must not run twice.
-fn find_in_doubt(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
+/// Returns the last finished job with this key, if that job has failed and must not run twice.
+fn find_in_doubt(changes: &RowChanges, rows: &dyn RowReader, level: FeatureLevel, unique: &Arc<str>) -> Option<JobId> {
     // Released feature levels charge the entry for the whole history, so this cannot use a search.
     let history = changes.scan_prefix(rows, keys::Unique(unique.clone(), JobId(0)));
     let id = history.map_all(|keys::Unique(_, id), ()| id).pop()?;
     let job = changes.read_finished(rows, id)?.job;
-    (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
+    (job.status() == Status::Error && job.is_unrepeatable(level.rules())).then_some(id)
 }

@@ -16,6 +16,7 @@ use std::{
 use raftq_types::{
     batch::{self, BatchNames},
     command::BatchItem,
+    feature_level::Rules,
     ids::JobId,
     job::{FinalStatuses, Job, JobRef, OnConflict, OpStatus, Spec},
 };
@@ -53,14 +54,18 @@ impl LineOutcome {
 }
 
 /// Returns whether a resubmission can change the job. A job that is leased, is on hold, has steps, is a continuation or
-/// has an unknown outcome is left unchanged.
-fn is_updatable(job: &Job) -> bool {
-    job.lease().is_none() && !job.is_on_hold() && !job.has_steps() && job.chain().is_none() && !job.is_in_doubt()
+/// must not run again is left unchanged.
+fn is_updatable(job: &Job, rules: &Rules) -> bool {
+    job.lease().is_none()
+        && !job.is_on_hold()
+        && !job.has_steps()
+        && job.chain().is_none()
+        && !job.is_unrepeatable(rules)
 }
 
 /// Merges the new spec with the parts of the old spec that cannot change. Returns `None` if the job is left unchanged.
-pub fn updated_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
-    merged_spec(job, old, new).filter(|spec| is_updatable(job) && spec != old)
+pub fn updated_spec(job: &Job, old: &Spec, new: &Spec, rules: &Rules) -> Option<Spec> {
+    merged_spec(job, old, new).filter(|spec| is_updatable(job, rules) && spec != old)
 }
 
 /// Like [`updated_spec`], regardless of the job's state. Returns `None` if the job cannot take the new ops.
@@ -117,15 +122,16 @@ pub fn outdated_jobs(
     let pending_links = pending_links(state, &list);
     let positions = list.lines_with_new_jobs(changed, pending_links, |position| {
         let line = lines[position];
-        line == LineOutcome::New || line.live_job(state).is_some_and(|job| is_replaceable(job) && may_change(job.id))
+        line == LineOutcome::New
+            || line.live_job(state).is_some_and(|job| is_replaceable(job, state.rules()) && may_change(job.id))
     });
 
     positions.into_iter().filter_map(|position| lines[position].live_job(state)).map(|job| job.id).collect()
 }
 
 /// Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
-fn is_replaceable(job: &Job) -> bool {
-    is_updatable(job) && job.current() == 0
+fn is_replaceable(job: &Job, rules: &Rules) -> bool {
+    is_updatable(job, rules) && job.current() == 0
 }
 
 /// A line of the list, with the live job that has its key.

@@ -26,10 +26,10 @@ use crate::{
 const SCANNED_JOBS_MAX: usize = 16;
 
 /// Returns whether the job has done its work or can still do it, and has not lost its place.
-pub fn is_reusable(job: &Job, memberships: &[Membership]) -> bool {
+pub fn is_reusable(job: &Job, memberships: &[Membership], rules: &Rules) -> bool {
     let can_deliver = match job.status() {
         Status::Canceling | Status::Canceled => false,
-        Status::Error => job.is_in_doubt(),
+        Status::Error => job.is_unrepeatable(rules),
         _ => !job.is_compensating() && job.lease().is_none_or(|lease| !lease.cancel_after),
     };
     can_deliver && !is_displaced(job, memberships)

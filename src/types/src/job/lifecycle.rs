@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use super::{step_state::StepState, workflow::Workflow};
 use crate::{
+    feature_level::Rules,
     ids::{ClusterMs, LeaseId, OptionalWallMs, Priority, WallMs},
     job::{
         CancelSignal, CapacityReservation, ExcludedWorkers, Job, JobExtras, LastLease, Lease, LeaseEnd, LeasePhase,
@@ -163,6 +164,12 @@ impl Job {
     /// Returns whether the job must not run twice and the outcome of its run is unknown.
     pub fn is_in_doubt(&self) -> bool {
         !self.policy.rerun_on_loss && self.ops.iter().any(|op| op.runs().lost > 0)
+    }
+
+    /// Returns whether only a user's decision may repeat this job. Any failed attempt may have had its effect.
+    pub fn is_unrepeatable(&self, rules: &Rules) -> bool {
+        let may_have_run = !self.policy.rerun_on_loss && self.has_failed() && self.had_leases();
+        self.is_in_doubt() || (rules.keys_separate_work && may_have_run)
     }
 
     /// Returns whether the job would be requeued if its worker were lost now.

@@ -210,6 +210,23 @@ pub enum StateCause {
     },
     /// The application has a schedule that the request's token cannot see.
     ApplicationNameTaken,
+    /// Job `id` has the unique key, and belongs to another tenant. Requires feature level 16, as do the next four causes.
+    KeyOfOtherTenant {
+        id: JobId,
+    },
+    KeyOfOtherKind {
+        id: JobId,
+    },
+    /// Job `id` has the unique key, belongs to another user, and does other work.
+    KeyOfOtherUser {
+        id: JobId,
+    },
+    /// Job `id` has the unique key and has failed, and the submission cannot retry it with the new work.
+    KeyOfFailedJob {
+        id: JobId,
+    },
+    /// An earlier job of the request has the unique key, with another tenant or kind.
+    KeyOfOtherLine,
 }
 
 /// Why a job cannot be claimed by its ID.

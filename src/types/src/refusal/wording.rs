@@ -194,6 +194,15 @@ fn describe_constraint(constraint: Constraint) -> String {
     text.to_owned()
 }
 
+const TENANT_KEY_HINT: &str = "include the tenant in the key, or with --key, give each tenant its own group";
+const FAILED_KEY_HINT: &str = "this submission cannot take that job over, so retry or cancel it, or choose another key";
+const KEY_OF_OTHER_LINE: &str = "cannot use the unique key: a job of another tenant or kind has it in the same \
+                                 request; include the tenant and the kind in the key";
+
+fn key_is_held(id: JobId, fact: &str, hint: &str) -> String {
+    format!("cannot use the unique key: job {id} has it and {fact}; {hint}")
+}
+
 fn describe_state(cause: &StateCause) -> String {
     match cause {
         StateCause::IdempotencyKeyReused { name, number } => {
@@ -206,6 +215,11 @@ fn describe_state(cause: &StateCause) -> String {
         }
         StateCause::UniqueKeyTaken => "another job has this unique key".to_owned(),
         StateCause::NewKeyTaken { id } => format!("unique: job {id} has this key"),
+        StateCause::KeyOfOtherTenant { id } => key_is_held(*id, "belongs to another tenant", TENANT_KEY_HINT),
+        StateCause::KeyOfOtherKind { id } => key_is_held(*id, "is of another kind", "include the kind in the key"),
+        StateCause::KeyOfOtherUser { id } => key_is_held(*id, "does other work for another user", "choose another key"),
+        StateCause::KeyOfFailedJob { id } => key_is_held(*id, "has failed", FAILED_KEY_HINT),
+        StateCause::KeyOfOtherLine => KEY_OF_OTHER_LINE.to_owned(),
         StateCause::OwnKeyTaken { id } => format!(
             "cannot retry the job: its unique key now belongs to job {id}; cancel that job or wait for it to finish"
         ),

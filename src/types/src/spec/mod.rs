@@ -1,6 +1,7 @@
 //! The job spec: the definition that a submitter provides. A spec is written once as a row and is not held in memory.
 
 pub mod derived_key;
+mod same_work;
 pub mod validate;
 
 use std::{

@@ -20,7 +20,8 @@ impl Job {
     pub(super) fn blocks(&self, new: &Spec, policy: OnConflict) -> bool {
         let has_started = self.leased_op().is_some() || self.started_at.is_some() || self.has_failed();
         let is_released = has_started && (new.unique_until_start || policy == OnConflict::Replace);
-        !(is_released || (policy == OnConflict::AddIfFailed && self.is_retryable()))
+        let may_repeat = new.schedule.is_some() || !self.is_unrepeatable();
+        !(is_released || (policy == OnConflict::AddIfFailed && self.is_retryable() && may_repeat))
     }
 
     /// An old payload must not run after the new one.
@@ -41,9 +42,8 @@ impl Job {
     }
 
     pub(super) fn is_retried_by(&self, policy: OnConflict) -> bool {
-        let applies = policy == OnConflict::SkipSucceeded
-            || (policy == OnConflict::RetryFailed && self.spec.policy.rerun_on_loss);
-        applies && self.is_retryable()
+        let applies = matches!(policy, OnConflict::SkipSucceeded | OnConflict::RetryFailed);
+        applies && self.has_failed() && !self.is_unrepeatable()
     }
 
     /// Returns the job's spec with the settings of a new spec that has as many ops. The finished ops, dependencies,
@@ -131,9 +131,11 @@ impl Model {
     fn respecify(&mut self, id: JobId, spec: Spec) -> Result<(), Refusal> {
         let start = self.start_time(spec.when);
         let now = self.now.cluster;
-        if spec != *self.jobs[&id].spec {
+        let old = self.jobs[&id].spec.clone();
+        if spec != *old {
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false)?;
             self.check_changed_jobs();
+            self.drop_outdated_checkpoint(id, &old);
         }
         self.job_mut(id).deadlines_from = self.now.wall;
 

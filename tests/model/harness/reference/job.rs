@@ -153,6 +153,13 @@ impl Job {
         !self.spec.policy.rerun_on_loss && self.ops.iter().any(|op| op.lost > 0)
     }
 
+    /// Whether the job must not run twice and may have run.
+    pub fn is_unrepeatable(&self) -> bool {
+        let has_failed = self.has_failed() || self.status() == Status::Error;
+        let may_have_run = has_failed && self.ops.iter().any(|op| op.last.is_some());
+        self.is_in_doubt() || (!self.spec.policy.rerun_on_loss && may_have_run)
+    }
+
     fn waiting_status(&self) -> Status {
         match self.wait {
             Wait { suspension: Some(_), .. } => Status::Buried,

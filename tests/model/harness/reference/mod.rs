@@ -25,6 +25,7 @@ mod needs;
 mod notices;
 mod operator;
 mod order;
+mod other_work;
 mod placement;
 mod plan;
 mod registry;

@@ -35,6 +35,7 @@ impl Model {
     /// dependencies. Jobs in `replaced` release their keys and capacity to new jobs. `default` applies to
     /// the jobs that specify no conflict policy.
     pub(super) fn plan(&self, jobs: &[Member], default: OnConflict, replaced: &[JobId]) -> Vec<Result<Plan, Refusal>> {
+        let jobs = &*self.separate_tenants(jobs);
         let mut links: Vec<Result<Targets, Refusal>> = (0..jobs.len()).map(|at| self.link(jobs, at)).collect();
         reject_group_dependencies(&mut links);
         reject_cycles(&mut links);
@@ -71,6 +72,7 @@ impl Model {
         let policy = spec.on_conflict.unwrap_or(default);
         let holder = self.holder_of(spec.unique.as_ref()).filter(|_| !replaces(&spec));
         if let Some(id) = holder.filter(|id| self.jobs[id].blocks(&spec, policy)) {
+            self.check_same_work(id, &spec, policy)?;
             if policy == OnConflict::Replace {
                 self.check_edit(id, &self.jobs[&id].replacement(&spec)?)?;
             }
@@ -82,10 +84,16 @@ impl Model {
             Ok(Plan::Existing(..) | Plan::Duplicate(..) | Plan::Done(..)) | Err(_) => false,
         };
         if let Some(first) = earlier.iter().position(has_key) {
-            if let (Some(OnConflict::Replace), Ok(Plan::New(other, _))) = (spec.on_conflict, &earlier[first]) {
+            let Ok(Plan::New(other, _)) = &earlier[first] else { panic!("only a new job has a key") };
+            self.check_same_tenant_and_kind(other, &spec)?;
+            if spec.on_conflict == Some(OnConflict::Replace) {
                 check_duplicate(other, &spec)?;
             }
             return Ok(Plan::Duplicate(spec, first));
+        }
+
+        if let Some(id) = self.superseded_by(&spec).filter(|_| holder.is_some()) {
+            self.check_same_work(id, &spec, policy)?;
         }
 
         if policy == OnConflict::SkipSucceeded
@@ -93,6 +101,7 @@ impl Model {
             && !replaces(&spec)
             && !replaced.contains(&id)
         {
+            self.check_same_work(id, &spec, policy)?;
             return Ok(Plan::Done(spec, id));
         }
 

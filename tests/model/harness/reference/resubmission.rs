@@ -24,6 +24,7 @@ type Plans = [Result<Plan, Refusal>];
 impl Model {
     pub(super) fn submit_again(&mut self, jobs: &[BatchItem], atomic: bool, earlier: JobId) -> CommandResponse {
         const POLICY: OnConflict = OnConflict::SkipSucceeded;
+        let jobs = &*self.separate_tenants(jobs);
         self.if_open(jobs, |model| {
             let lines = model.plan(jobs, POLICY, &[]);
             let outdated = List { model, jobs, plans: &lines, earlier, replaceable: &|_| true }.replaced_or_repeated();
@@ -60,6 +61,7 @@ impl Model {
         atomic: bool,
         default: OnConflict,
     ) -> Vec<Verdict> {
+        let jobs = &*self.separate_tenants(jobs);
         let lines = self.plan(jobs, default, &[]);
         let is_retried = |job: &Job| {
             let retries = |spec: &Spec| spec.on_conflict == Some(OnConflict::RetryFailed);
@@ -128,14 +130,19 @@ impl Model {
     fn take_settings(&mut self, id: JobId, line: &Spec) {
         let job = &self.jobs[&id];
         if let Some(spec) = job.with_settings(line).filter(|spec| is_updatable(job) && *spec != *job.spec) {
+            let old = job.spec.clone();
             self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
             self.check_changed_jobs();
+            self.drop_outdated_checkpoint(id, &old);
         }
     }
 }
 
 fn is_updatable(job: &Job) -> bool {
-    !job.status().is_final() && job.leased_op().is_none() && !job.is_suspended(Suspension::OnHold) && !job.is_in_doubt()
+    !job.status().is_final()
+        && job.leased_op().is_none()
+        && !job.is_suspended(Suspension::OnHold)
+        && !job.is_unrepeatable()
 }
 
 struct List<'a> {
@@ -184,7 +191,8 @@ impl List<'_> {
         loop {
             let next = self.lines().filter(|(at, _)| !stay.contains(at)).find_map(|(at, spec)| {
                 let job = self.job(at).filter(|job| !outdated.contains(&job.id))?;
-                let needs_user = job.status().is_final() || job.is_suspended(Suspension::OnHold) || job.is_in_doubt();
+                let needs_user =
+                    job.status().is_final() || job.is_suspended(Suspension::OnHold) || job.is_unrepeatable();
                 let is_written = spec.revision.is_none() && !spec.unique.as_deref().is_some_and(is_derived);
                 let has_run = job.status().is_final() || job.leased_op().is_some() || job.current() > 0;
                 let can_repeat = (job.status() == Status::Success || !needs_user) && !(is_written && has_run);

@@ -215,15 +215,15 @@ impl Model {
         if current.spec.unique != first.spec.unique || !current.status().is_final() {
             return Some(first.id);
         }
-        (current.status() == Status::Success || current.is_in_doubt()).then_some(current.id)
+        (current.status() == Status::Success || current.is_unrepeatable()).then_some(current.id)
     }
 
-    /// For a job that must not run twice, returns the newest job with the same key, if that job failed after it was
-    /// lost.
+    /// For a job that must not run twice, returns the newest job with the same key, if that job has failed and may
+    /// have run.
     pub(super) fn lost_with(&self, spec: &Spec) -> Option<JobId> {
         spec.unique.as_ref().filter(|_| !spec.policy.rerun_on_loss)?;
         let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique && job.status().is_final())?;
-        (newest.status() == Status::Error && newest.is_in_doubt()).then_some(newest.id)
+        (newest.status() == Status::Error && newest.is_unrepeatable()).then_some(newest.id)
     }
 
     /// A spec can refer only to a stored environment.

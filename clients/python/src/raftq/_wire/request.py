@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 from collections.abc import Callable, Mapping
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
-from .http11 import Response, header_value
+from .http11 import Response
 
 T = TypeVar("T")
 #: A JSON object of the API, such as a job or a spec, as it is before encoding or after decoding.
 Fields = dict[str, Any]
 
-KEY_BYTES_MAX = 200
+#: Other keys are sent as digests. The cluster would take `order/17` for a counter, and a header cannot carry every text.
+PLAIN_KEY = re.compile(r"[!-.0-~]{1,200}")
 
 
 def encoder(default: Callable[[Any], Any] | None = None) -> Callable[[object], str]:
@@ -59,9 +62,11 @@ class Request(_Request, Generic[T]):
         return self.method != "GET"
 
     def with_key(self, key: str | None) -> Request[T]:
-        """Returns this request with the given idempotency key."""
-        if key is not None and not (0 < len(header_value(key)) <= KEY_BYTES_MAX and key == key.strip()):
-            raise ValueError(f"invalid idempotency key {key!r}: expected 1 to {KEY_BYTES_MAX} characters without outer spaces")
+        """Returns this request with the application's own idempotency key, which can be any text."""
+        if key == "":
+            raise ValueError("invalid idempotency key: expected a text that is not empty")
+        if key is not None and not PLAIN_KEY.fullmatch(key):
+            key = hashlib.sha256(key.encode(errors="surrogatepass")).hexdigest()
         return self._replace(key=key)
 
     def resumed(self) -> Request[T]:

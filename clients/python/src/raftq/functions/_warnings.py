@@ -2,19 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
 from typing import Any
 
 from .._endpoints import warn_once
-
-
-def check_derived_key(call: Mapping[str, Any], tenant: object) -> None:
-    """A derived key ignores the tenant. Including it would separate a call from the jobs that earlier releases submitted."""
-    if tenant is not None and not _contains([call["args"], call["kwargs"]], str(tenant)):
-        warn_once(
-            f"tenants share the jobs of {call['function']}, because its unique key depends only on the arguments; "
-            "pass the tenant as an argument"
-        )
 
 
 def check_limits(function: str, declared: Any, overriding: Any) -> None:
@@ -30,12 +20,3 @@ def check_limits(function: str, declared: Any, overriding: Any) -> None:
 def _limit_names(entries: Any) -> set[str]:
     """Returns `smtp` for both `smtp` and `smtp:5/s`. The cluster explains what is malformed."""
     return {str(entry).rsplit(":", 1)[0] for entry in entries} if isinstance(entries, (list, tuple)) else set()
-
-
-def _contains(data: Any, name: str) -> bool:
-    """Searches JSON data. A tenant's name is often a customer's numeric ID."""
-    if isinstance(data, dict):
-        return any(_contains(value, name) for value in data.values())
-    if isinstance(data, (list, tuple)):
-        return any(_contains(item, name) for item in data)
-    return str(data) == name

@@ -16,7 +16,6 @@ from typing import Any
 from ..spec import CallKey, FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
-from ._warnings import check_derived_key
 from .naming import job_name
 
 #: These options are not sent as job fields.
@@ -68,15 +67,14 @@ def write(options: Mapping[str, Any], call: Invocation) -> None:
 
 
 def retries_failed_call(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
-    """Returns whether a call defaults to `retry_failed`. A call that must not run twice is never retried implicitly."""
+    """Returns whether a call states `retry_failed`, because nodes of 0.15.0 default to `keep`."""
     return bool(options.get("unique_call")) and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False
 
 
 def add_derived_key(spec: dict[str, Any], signature: inspect.Signature | None, call: Invocation) -> None:
-    """Gives a spec the key of its call, unless it has a written key."""
+    """Gives a spec the key of its call, unless it has a written key. The cluster keeps the keys of tenants apart."""
     if "unique" not in spec:
         spec["unique"] = key_of(signature, call)
-        check_derived_key(call, spec.get("tenant"))
 
 
 def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:

@@ -33,7 +33,8 @@ pub struct ListPlan {
     versions: Vec<RowVersion>,
     /// The plans of the lines that have been compared, and their keys.
     rows: Vec<RowPlan>,
-    keys: HashSet<Arc<str>>,
+    /// The unique key and the tenant of each row.
+    keys: HashSet<(Arc<str>, Option<Arc<str>>)>,
     /// The digest of the environment that all lines inherit.
     environment: Option<Inherited>,
     session_environment: Option<Inherited>,
@@ -76,6 +77,7 @@ impl ListPlan {
         // An invalid key would fail the whole comparison, whereas the submission rejects only its line.
         let mut version =
             version_of(if limits::check_name("unique", &key).is_ok() { key } else { text_digest(&key).into() });
+        version.tenant.clone_from(&spec.tenant);
         if self.purpose == Purpose::DryRun {
             version.name.clone_from(&spec.batch_name);
             version.groups.clone_from(&spec.groups);
@@ -101,7 +103,7 @@ impl ListPlan {
         }
 
         for row in compare(context, ANY_GROUP, versions, request).await?.rows {
-            let is_first = self.keys.insert(row.unique.clone());
+            let is_first = self.keys.insert((row.unique.clone(), self.versions[self.rows.len()].tenant.clone()));
             self.actions.push(self.lines[self.rows.len()].0, if is_first { row.action } else { RowAction::Keep });
             self.rows.push(row);
         }

@@ -330,7 +330,7 @@ async fn submit_keyed_job(context: &CliContext, mut spec: Spec, mut plan: KeyedP
 }
 
 async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<SubmitResult, CliError> {
-    // Without a retry, a failed job would keep its key and block every nightly submission until someone intervened.
+    // Nodes of 0.15.0 default to `keep`.
     if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
         spec.on_conflict = Some(OnConflict::RetryFailed);
     }

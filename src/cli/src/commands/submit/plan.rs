@@ -117,7 +117,16 @@ pub async fn compare(
         let end = rows.len().min(start + ROWS_PER_REQUEST);
         request.rows = (start..end).map(|position| link_to_earlier(rows, position, &names, &planned)).collect();
 
-        let mut response = send(context, group, &request).await?;
+        let mut response = match send(context, group, &request).await {
+            // Nodes of 0.15.0 reject this field, and their tenants share derived keys.
+            Err(CliError::Rejected(error))
+                if error.code == "invalid" && request.rows.iter().any(|row| row.tenant.is_some()) =>
+            {
+                request.rows.iter_mut().for_each(|row| row.tenant = None);
+                send(context, group, &request).await?
+            }
+            result => result?,
+        };
         note_changed_groups(&mut request, &rows[start..end], &response.rows)?;
         planned.append(&mut response.rows);
         if end == rows.len() {

@@ -107,7 +107,7 @@ fn is_failure_handler(line: &Spec) -> bool {
 
 /// Returns whether a list that finds this job retries it.
 fn is_retried(view: RequestView, id: JobId) -> bool {
-    view.live_job(id).is_some_and(|job| job.awaits_retry() && !job.is_in_doubt())
+    view.live_job(id).is_some_and(|job| job.awaits_retry() && !job.is_unrepeatable(view.state.rules()))
 }
 
 /// Returns whether the job of a keyed line was released by a failure.

@@ -10,7 +10,7 @@ use raftq_types::{
     refusal::{Constraint, Refusal, StateCause},
 };
 
-use super::revision;
+use super::{other_work, revision};
 use crate::{
     commands::{edit, kick},
     context::{ApplyContext, authorized_job::AuthorizedJob},
@@ -31,7 +31,10 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
 
     let is_held_until_start = spec.unique_until_start || policy == OnConflict::Replace;
     let is_released_by_start = is_held_until_start && (holder.has_started() || holder.awaits_retry());
-    let is_released_by_failure = policy == OnConflict::AddIfFailed && is_retryable(context, holder);
+    // Each run of a schedule is new work, which one failure must not stop.
+    let rules = context.state.rules();
+    let would_repeat = rules.keys_separate_work && spec.schedule.is_none() && holder.is_unrepeatable(rules);
+    let is_released_by_failure = policy == OnConflict::AddIfFailed && is_retryable(context, holder) && !would_repeat;
     !is_released_by_start && !is_released_by_failure
 }
 
@@ -52,7 +55,8 @@ pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
 
         let has_same_key = current.extras().unique == spec.unique;
         if has_same_key && current.status().is_final() {
-            return (current.status() == Status::Success || current.is_in_doubt()).then_some(current.id);
+            let is_done = current.status() == Status::Success || current.is_unrepeatable(context.state.rules());
+            return is_done.then_some(current.id);
         }
 
         let is_corrected_row = spec.index.is_some() && !has_same_key && current.extras().unique.is_some();
@@ -133,10 +137,13 @@ pub fn resolve(context: &mut ApplyContext, id: JobId, spec: &Spec, policy: OnCon
     Ok(Submitted { id, outcome })
 }
 
-/// Returns whether the policy retries this job. A recurring submission does not repeat a job that must not run twice,
-/// whereas resubmitting a list is an explicit request to finish that list.
+/// Returns whether the policy retries this job. No policy repeats a job that must not run twice.
 pub fn would_retry(context: &ApplyContext, holder: &Job, policy: OnConflict) -> bool {
+    let rules = context.state.rules();
     let applies = match policy {
+        OnConflict::RetryFailed | OnConflict::SkipSucceeded if rules.keys_separate_work => {
+            !holder.is_unrepeatable(rules)
+        }
         OnConflict::RetryFailed => holder.policy.rerun_on_loss,
         OnConflict::SkipSucceeded => true,
         OnConflict::Keep | OnConflict::AddIfFailed | OnConflict::Replace => false,
@@ -188,6 +195,7 @@ pub(super) fn update(context: &mut ApplyContext, id: JobId, spec: Spec) -> Resul
             &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None },
             edit::NeedsIntent::Inferred,
         )?;
+        other_work::drop_outdated_checkpoint(context, id, &old);
     }
     edit::restart_delay(context, id);
     Ok(())

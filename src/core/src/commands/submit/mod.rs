@@ -18,6 +18,7 @@ pub mod deferred_children;
 pub mod depend;
 pub mod environment;
 mod execute;
+pub mod other_work;
 mod plan;
 pub mod resubmit;
 mod revision;
@@ -72,7 +73,24 @@ pub fn submit(
         return CommandResponse::Refused(refusal);
     }
 
-    let submission = prepare(context, jobs, default_policy);
+    let jobs = other_work::separate_tenants(context, jobs, default_policy);
+    let submission = prepare(context, &jobs, default_policy);
+    submit_or_retry(context, &submission, atomicity)
+}
+
+/// Submits the spec that came with a signal. The key is the signal's address, so its holder can be any job of the tenant.
+pub fn submit_for_signal(context: &mut ApplyContext, job: &Arc<Spec>) -> CommandResponse {
+    let jobs = [Ok(job.clone())];
+    if let Err(refusal) = check_request(context, &jobs) {
+        return CommandResponse::Refused(refusal);
+    }
+
+    let submission = Submission { is_for_signal: true, ..prepare(context, &jobs, OnConflict::Keep) };
+    submit_or_retry(context, &submission, Atomicity::AllOrNothing)
+}
+
+fn submit_or_retry(context: &mut ApplyContext, submission: &Submission, atomicity: Atomicity) -> CommandResponse {
+    let Submission { jobs, default_policy, .. } = *submission;
     let mut plans = submission.plan(context);
 
     // A failed job cannot take new dependencies, so a new job replaces it instead of retrying it.
@@ -108,6 +126,8 @@ pub fn resubmit(
         return CommandResponse::Refused(refusal);
     }
 
+    let jobs = &*other_work::separate_tenants(context, jobs, OnConflict::SkipSucceeded);
+
     // The first plan matches the lines with existing jobs. The second plans new jobs for those that are outdated.
     let submission = prepare(context, jobs, OnConflict::SkipSucceeded);
     let mut plans = submission.plan(context);
@@ -134,7 +154,8 @@ pub fn resubmit(
 
 /// Submits jobs on behalf of another command, which has checked its own request.
 pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomicity: Atomicity) -> SubmitResults {
-    let plans = prepare(context, jobs, OnConflict::Keep).plan(context);
+    let jobs = other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let plans = prepare(context, &jobs, OnConflict::Keep).plan(context);
     if atomicity.aborts(&plans) { abort(plans) } else { execute_plans(context, plans, OnConflict::Keep) }
 }
 
@@ -142,7 +163,8 @@ pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomicity: A
 pub fn submit_scheduled(context: &mut ApplyContext, job: Arc<Spec>) -> Result<Submitted, Refusal> {
     let default_policy =
         if context.state.rules().schedules_ignore_failed_jobs { OnConflict::AddIfFailed } else { OnConflict::Keep };
-    let plans = prepare(context, &[Ok(job)], default_policy).plan(context);
+    let jobs = other_work::separate_tenants(context, &[Ok(job)], default_policy).into_owned();
+    let plans = prepare(context, &jobs, default_policy).plan(context);
     execute_plans(context, plans, default_policy).remove(0)
 }
 
@@ -154,14 +176,16 @@ pub fn submit_in_place_of(context: &mut ApplyContext, old: JobId, job: Arc<Spec>
 
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
 pub fn submit_deferred(context: &mut ApplyContext, jobs: &[BatchItem]) -> SubmitResults {
-    let submission = Submission { reserved_capacity: 0, ..prepare(context, jobs, OnConflict::Keep) };
+    let jobs = other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let submission = Submission { reserved_capacity: 0, ..prepare(context, &jobs, OnConflict::Keep) };
     let plans = submission.plan(context);
     execute_plans(context, plans, submission.default_policy)
 }
 
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
 pub fn find_rejections(context: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(usize, Refusal)> {
-    let plans = prepare(context, jobs, OnConflict::Keep).plan(context);
+    let jobs = other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let plans = prepare(context, &jobs, OnConflict::Keep).plan(context);
     plans.into_iter().enumerate().filter_map(|(position, plan)| Some((position, plan.err()?))).collect()
 }
 

@@ -17,7 +17,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::submit::{cardinality::NewNames, conflict, depend, revision::Predecessors},
+    commands::submit::{cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
     context::ApplyContext,
     query::{deferred_children::reserved_capacity, resubmitted_list::LineOutcome},
 };
@@ -64,6 +64,8 @@ pub struct Submission<'a> {
     pub default_policy: OnConflict,
     /// The part of the live job limit that is set aside for deferred jobs.
     pub reserved_capacity: u64,
+    /// Whether the only job is the spec of a signal.
+    pub is_for_signal: bool,
 }
 
 /// Tracks what the earlier jobs of a batch will use, because the state does not contain them yet.
@@ -89,7 +91,7 @@ enum KeyStatus {
 
 impl<'a> Submission<'a> {
     pub fn new(context: &ApplyContext, jobs: &'a [BatchItem], default_policy: OnConflict) -> Self {
-        Self { jobs, default_policy, reserved_capacity: reserved_capacity(context.state) }
+        Self { jobs, default_policy, reserved_capacity: reserved_capacity(context.state), is_for_signal: false }
     }
 
     pub fn plan(&self, context: &ApplyContext) -> JobPlans {
@@ -177,7 +179,7 @@ impl<'a> BatchPlanner<'a, '_> {
             KeyStatus::Available { superseded } => superseded,
         };
 
-        Predecessors::of(context, spec).check(context)?;
+        Predecessors::of(context, spec).check(context, spec)?;
 
         let stored_spec = stored_form(context, spec.clone());
         let template = self.template(&stored_spec);
@@ -203,6 +205,7 @@ impl<'a> BatchPlanner<'a, '_> {
         let policy = spec.on_conflict.unwrap_or(self.submission.default_policy);
 
         if let Some(holder) = holder.filter(|holder| conflict::holds_key(context, holder, spec, policy)) {
+            self.check_same_work(holder, spec, policy)?;
             context.check_batch_count(holder.id, spec)?;
             conflict::check(context, holder, spec, policy)?;
             self.plan_replacement(spec, None)?;
@@ -210,24 +213,37 @@ impl<'a> BatchPlanner<'a, '_> {
         }
 
         if let Some(&(first_position, first_spec)) = self.by_unique_key.get(&**unique) {
+            other_work::check_duplicate(context, first_spec, spec)?;
             self.plan_replacement(spec, Some(first_spec))?;
             return Ok(KeyStatus::Taken(JobPlan::Duplicate { spec: spec.clone(), first_position }));
         }
 
         // A successor also inherits the old job's batches, which count toward the limit along with its own.
-        let superseded = holder.filter(|holder| conflict::supersedes(context, holder, spec)).map(|holder| holder.id);
-        if let Some(id) = superseded {
-            context.check_batch_count(id, spec)?;
+        let superseded = holder.filter(|holder| conflict::supersedes(context, holder, spec));
+        if let Some(holder) = superseded {
+            self.check_same_work(holder, spec, policy)?;
+            context.check_batch_count(holder.id, spec)?;
         }
 
         if policy == OnConflict::SkipSucceeded
             && let Some(id) = conflict::completed_job(context, spec)
             && !self.is_outdated(unique, id)
         {
-            context.check_key_holder(context.finished_job(id).as_deref())?;
+            let completed = context.finished_job(id);
+            context.check_key_holder(completed.as_deref())?;
+            completed.map_or(Ok(()), |job| self.check_same_work(&job, spec, policy))?;
             return Ok(KeyStatus::Taken(JobPlan::Completed { spec: spec.clone(), id }));
         }
-        Ok(KeyStatus::Available { superseded })
+        Ok(KeyStatus::Available { superseded: superseded.map(|holder| holder.id) })
+    }
+
+    fn check_same_work(&self, holder: &Job, spec: &Spec, policy: OnConflict) -> Result<(), Refusal> {
+        other_work::check_tenant(self.context, holder.id, Some(spec))?;
+        if self.submission.is_for_signal {
+            Ok(())
+        } else {
+            other_work::check_holder(self.context, holder, spec, policy)
+        }
     }
 
     /// Returns whether the list repeats the work of a completed job, because that job or a later one has other inputs.

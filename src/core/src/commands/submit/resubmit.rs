@@ -10,7 +10,7 @@ use raftq_types::{
     spec::derived_key::is_derived,
 };
 
-use super::conflict;
+use super::{conflict, other_work};
 use crate::{
     commands::{cancel, edit},
     context::ApplyContext,
@@ -103,17 +103,15 @@ fn forget_successes(context: &mut ApplyContext, new: JobId) {
 /// differences.
 pub fn update_settings(context: &mut ApplyContext, id: JobId, new: &Spec) {
     let renewed = || {
-        resubmitted_list::updated_spec(context.live_job(id)?, &*context.spec(id)?, new)
-            .filter(|_| context.check_change(id).is_ok())
+        let job = context.live_job(id)?;
+        let old = context.spec(id)?;
+        let spec = resubmitted_list::updated_spec(job, &old, new, context.state.rules())?;
+        context.check_change(id).is_ok().then_some((old, spec))
     };
-    if let Some(spec) = renewed() {
-        edit::edit_one(
-            context,
-            id,
-            &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None },
-            edit::NeedsIntent::Inferred,
-        )
-        .ok();
+    if let Some((old, spec)) = renewed() {
+        let edit = JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None };
+        edit::edit_one(context, id, &edit, edit::NeedsIntent::Inferred).ok();
+        other_work::drop_outdated_checkpoint(context, id, &old);
     }
     update_start_time(context, id, new);
 }

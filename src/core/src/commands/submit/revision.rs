@@ -8,6 +8,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
+use super::other_work;
 use crate::{
     commands::{bury, cancel},
     context::{ApplyContext, authorized_job::AuthorizedJob},
@@ -31,7 +32,7 @@ pub fn reruns_failure(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool
 /// Returns whether a job with the spec's key makes a new job unnecessary.
 pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
     context.spec(job.id).is_some_and(|stored| stored.revision == spec.revision)
-        && revisions::is_reusable(job, &context.places_of(job.id))
+        && revisions::is_reusable(job, &context.places_of(job.id), context.state.rules())
         && !context.is_outdated_for(job, spec.origin)
 }
 
@@ -78,11 +79,14 @@ impl Predecessors {
     }
 
     /// Checks that the request may replace these jobs.
-    pub fn check(&self, context: &ApplyContext) -> Result<(), Refusal> {
+    pub fn check(&self, context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
         for id in &self.0 {
             let found = context.find_unchecked(*id);
             context.check_key_holder(found.as_ref().map(|found| found.job()))?;
             context.check_change(*id)?;
+            if applies_to(spec) {
+                other_work::check_tenant(context, *id, Some(spec))?;
+            }
         }
         Ok(())
     }

@@ -80,6 +80,9 @@ fn send_to_key_holder(
 
     let holder = context.state.indexes.job_with_unique_key(unique);
     let visible_holder = holder.filter(|id| context.view().can_disclose(*id));
+    if let Some(id) = visible_holder {
+        submit::other_work::check_tenant(context, id, spec.map(|spec| &**spec))?;
+    }
     let Some(spec) = spec else {
         let id = visible_holder.ok_or_else(|| StateCause::NoUniqueJob { name: unique.into() })?;
         return send_to_job(context, id, signal, None);
@@ -108,12 +111,11 @@ fn could_conflict(holder: &Job, spec: &Spec) -> bool {
 }
 
 fn submit_and_send(context: &mut ApplyContext, spec: &Arc<Spec>, signal: &Signal) -> Result<Delivery, Refusal> {
-    let submitted =
-        match submit::submit(context, &[Ok(spec.clone())], submit::Atomicity::AllOrNothing, OnConflict::Keep) {
-            CommandResponse::Submitted(mut results) => results.remove(0).map_err(|refusal| refusal.within("job"))?,
-            CommandResponse::Refused(refusal) => return Err(refusal),
-            other => panic!("a submission cannot respond with {other:?}"),
-        };
+    let submitted = match submit::submit_for_signal(context, spec) {
+        CommandResponse::Submitted(mut results) => results.remove(0).map_err(|refusal| refusal.within("job"))?,
+        CommandResponse::Refused(refusal) => return Err(refusal),
+        other => panic!("a submission cannot respond with {other:?}"),
+    };
     let delivery = send_to_job(context, submitted.id, signal, Some(spec))?;
 
     let created = !submitted.existed();

@@ -302,9 +302,14 @@ fn parse_principal(text: Option<&str>) -> Result<Arc<str>, ApiError> {
     }
 }
 
-/// Parses `NAME/N`. Any other text, such as base64 with a `/`, is a plain name with number 0.
+/// Parses `NAME/N`. Any other text, such as base64 with a `/`, is a plain name with number 0. That includes `x/007`,
+/// which is another key than `x/7`.
 fn parse_idempotency_key(text: &str) -> Result<ClientKey, ApiError> {
-    let numbered = text.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse::<u64>().ok()?)));
+    let is_canonical = |number: &str| number == "0" || !number.starts_with(['0', '+']);
+    let numbered = text
+        .rsplit_once('/')
+        .filter(|(_, number)| is_canonical(number))
+        .and_then(|(name, number)| Some((name, number.parse::<u64>().ok()?)));
     let (name, number) =
         numbered.filter(|(name, number)| !name.is_empty() && *number < NUMBER_LIMIT).unwrap_or((text, 0));
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
@@ -363,7 +368,17 @@ mod tests {
 
     #[test]
     fn key_without_a_valid_number_is_a_plain_name() {
-        for text in ["q1/Zk+9/w==", "me/", "/1", "/", "me/-1", "me/9007199254740992", "me/99999999999999999999"] {
+        for text in [
+            "q1/Zk+9/w==",
+            "me/",
+            "/1",
+            "/",
+            "me/-1",
+            "me/007",
+            "me/+7",
+            "me/9007199254740992",
+            "me/99999999999999999999",
+        ] {
             assert_eq!(parse_idempotency_key(text).unwrap(), ClientKey { name: text.into(), number: 0 });
         }
         assert_eq!(parse_idempotency_key("a/b/7").unwrap(), ClientKey { name: "a/b".into(), number: 7 });

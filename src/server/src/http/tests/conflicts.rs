@@ -24,12 +24,12 @@ async fn resubmit_failed_job_with_delay_waits_for_the_new_time() {
 }
 
 #[tokio::test]
-async fn resubmit_without_policy_keeps_failed_job_and_reports_only_real_differences() {
+async fn resubmit_with_keep_leaves_failed_job_and_reports_only_real_differences() {
     let cluster = TestCluster::formed(1).await;
     let id = cluster.submit(r#"{"body": "a", "unique": "key"}"#).await;
     cluster.run(id, final_failure()).await;
 
-    let result = submit(&cluster, &json!({ "body": "b", "unique": "key" })).await;
+    let result = submit(&cluster, &json!({ "body": "b", "unique": "key", "on_conflict": "keep" })).await;
 
     assert_eq!(result["outcome"], "existing");
     assert_eq!(result["differs"], json!(["body"]));

@@ -29,6 +29,7 @@ mod large_jobs;
 mod leases;
 mod metrics;
 mod middleware;
+mod other_work;
 mod output;
 mod output_upload;
 mod pipelines;

@@ -385,7 +385,6 @@ async fn reference_to_hidden_job_fails_like_one_to_missing_job() {
     fixture.cluster.end().await;
 }
 
-/// Otherwise a user could guess the values of a colleague's variables by submitting a job with the same unique key.
 #[tokio::test]
 async fn duplicate_submission_reveals_only_what_token_can_read() {
     let cluster = SecuredCluster::start(1).await;
@@ -400,11 +399,11 @@ async fn duplicate_submission_reveals_only_what_token_can_read() {
     for (name, roles, differs) in [
         ("bob", &["submit"][..], Value::Null),
         ("reader", &["submit", "read"], json!(["retries"])),
-        ("operator", &["operate"], json!(["env", "retries"])),
+        ("operator", &["operate"], json!(["retries"])),
     ] {
         let token = cluster.token(name, roles, &[]).await;
 
-        let result = submit(&token, "guess", 1).await;
+        let result = submit(&token, "canary", 1).await;
 
         assert_eq!(result["id"], id, "{name}");
         assert_eq!(result["differs"], differs, "{name}");

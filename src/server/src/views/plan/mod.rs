@@ -18,6 +18,7 @@ use raftq_core::{
     State,
     query::{
         declared_inputs::{LineIdentity, is_repeatable},
+        key_owners::KeyOwner,
         lineage, once,
         revisions::{self, TableBatch},
     },
@@ -32,6 +33,7 @@ use raftq_types::{
     feature_level::Rules,
     ids::JobId,
     job::{Dependency, Job, JobState, SourceTable, Spec, Status},
+    spec::derived_key::is_derived,
 };
 
 use super::{
@@ -48,6 +50,8 @@ const OWNED_JOBS_PROBED: usize = 8;
 /// Who asks for a plan.
 pub struct Submitter {
     pub user: Arc<str>,
+    /// The tenant that the user's token fixes.
+    pub tenant: Option<Arc<str>>,
     /// The running job that sends the request.
     pub sender: Option<JobId>,
     pub scope: Option<ReadScope>,
@@ -88,7 +92,8 @@ impl<'a> Planner<'a> {
         }
 
         let mut rows = Vec::with_capacity(request.rows.len());
-        for chunk in request.rows.chunks(ROWS_PER_LOCK) {
+        for chunk in request.rows.chunks_mut(ROWS_PER_LOCK) {
+            self.separate_tenants(chunk);
             let holder = |state: &State, key: &str| state.job(state.job_with_unique_key(key)?).cloned();
             let live = read::query_and_pin(self.view, |state| {
                 chunk.iter().map(|version| holder(state, &version.key)).collect::<Vec<_>>()
@@ -123,6 +128,18 @@ impl<'a> Planner<'a> {
         }
         response.dependents = self.list_dependents(&request.dependents_of, kind);
         AtIndex { index: self.view.min_index(), value: response }
+    }
+
+    /// Gives each row the key that a submission would, if another tenant has its derived key.
+    fn separate_tenants(&self, versions: &mut [RowVersion]) {
+        for version in versions.iter_mut().filter(|version| self.rules.keys_separate_work && is_derived(&version.key)) {
+            // Without a tenant, the row may be a plain lookup of a stored key.
+            let Some(tenant) = self.submitter.tenant.clone().or_else(|| version.tenant.clone()) else { continue };
+            let owner = KeyOwner { user: Some(self.submitter.user.clone()), tenant: Some(tenant) };
+            if let Some(key) = self.view.step(|state, rows| owner.separate_key(state, rows, &version.key, true, None)) {
+                version.key = key;
+            }
+        }
     }
 
     /// Unique keys are global, whereas each user has separate rows in each group. So does each run of a schedule, or the
@@ -185,11 +202,11 @@ impl<'a> Planner<'a> {
             None if finished && job.has_lost_place() => return None,
             Some(revision) if spec.revision != Some(revision_digest(revision)) => Some(ReplaceReason::Revision),
             None if !finished => None,
-            _ => (!revisions::is_reusable(job, &[])).then_some(ReplaceReason::Unsuccessful),
+            _ => (!revisions::is_reusable(job, &[], self.rules)).then_some(ReplaceReason::Unsuccessful),
         };
         let action = match reason {
             Some(_) => RowAction::Replace,
-            None if job.awaits_retry() && !job.is_in_doubt() => RowAction::Retry,
+            None if job.awaits_retry() && !job.is_unrepeatable(self.rules) => RowAction::Retry,
             None => RowAction::Keep,
         };
 

@@ -9,6 +9,7 @@ use std::{
 };
 
 use raftq_api::{Field, endpoints::PlanRequest, json::big_numbers};
+use raftq_types::spec::derived_key::key_of_tenant;
 
 use super::{TableJobs, jobs::RowIdentity, json_rows};
 use crate::{
@@ -22,8 +23,8 @@ use crate::{
 };
 
 /// The fields that [`TableJobs::continue_batch`] reads.
-pub const EARLIER_FIELDS: [Field; 6] =
-    [Field::Id, Field::Status, Field::State, Field::Index, Field::Params, Field::Unique];
+pub const EARLIER_FIELDS: [Field; 7] =
+    [Field::Tenant, Field::Id, Field::Status, Field::State, Field::Index, Field::Params, Field::Unique];
 
 /// A member of the batch that this command line would submit for the member's own parameters.
 pub(super) struct EarlierRow {
@@ -115,7 +116,9 @@ impl TableJobs {
 
     /// Other commands and other tables can share the group, so a job counts only if its unique key matches.
     pub(super) fn earlier_rows(&self, members: &[JobJson]) -> Vec<EarlierRow> {
-        let is_row = |job: &&JobJson| job.raw["params"].is_object() && job.unique.is_some();
+        let is_own =
+            |job: &JobJson| self.template.spec.tenant.as_deref().is_none_or(|own| job.tenant.as_deref() == Some(own));
+        let is_row = |job: &&JobJson| job.raw["params"].is_object() && job.unique.is_some() && is_own(job);
         let mut members: Vec<&JobJson> = members.iter().filter(is_row).collect();
         // Identical rows are counted in the order of their indexes, which a rerun keeps.
         members.sort_by_key(|job| job.index);
@@ -135,7 +138,9 @@ impl TableJobs {
             let repetition: &mut u64 = repetitions.entry(stored.values(row)).or_default();
             let identity = RowIdentity { index, repetition: *repetition };
             let key = self.spec_of(&stored, row, identity).ok().and_then(|spec| spec.unique);
-            if ![key.as_deref(), self.session_key(&stored, row, identity).as_deref()].contains(&job.unique.as_deref()) {
+            let own_key = key.as_deref().map(|key| key_of_tenant(key, job.tenant.as_deref()));
+            let session_key = self.session_key(&stored, row, identity);
+            if ![key.as_deref(), own_key.as_deref(), session_key.as_deref()].contains(&job.unique.as_deref()) {
                 continue;
             }
 

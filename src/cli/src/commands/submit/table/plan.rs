@@ -56,6 +56,7 @@ impl TablePlan {
         for position in 0..jobs.count() {
             let spec = jobs.spec(position).map_err(CliError::usage)?;
             let mut version = version_of(spec.unique.unwrap_or_default());
+            version.tenant = spec.tenant;
             version.depends.extend(spec.depends.into_iter().filter(|_| purpose == Purpose::DryRun));
             versions.push(version);
         }

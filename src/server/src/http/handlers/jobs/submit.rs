@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{Submission, SubmitAnswer, decode_submission, run_as};
-use raftq_types::job::Origin;
+use raftq_types::job::{OnConflict, Origin};
 
 use super::{environments::store_environments, submission::propose, unique_keys};
 use crate::http::{
@@ -16,6 +16,7 @@ pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     let submission = decode(&call).await?;
     let mut submission = unique_keys::expand_keys(&call, submission).await?;
     set_default_tenants(&mut submission);
+    set_default_policies(&mut submission);
     let submission = store_environments(&call, submission).await?;
 
     let submitted = propose(&call, submission).await?;
@@ -39,6 +40,14 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
         }
     }
     Ok(submission)
+}
+
+/// A failed job must not absorb a new request. Lists get the same default, because clients merge single submissions.
+fn set_default_policies(submission: &mut Submission) {
+    let specs = submission.jobs.iter_mut().flatten().filter(|spec| spec.unique.is_some() && spec.on_conflict.is_none());
+    for spec in specs.filter(|_| !submission.once) {
+        Arc::make_mut(spec).on_conflict = Some(OnConflict::RetryFailed);
+    }
 }
 
 /// Otherwise, the state machine of every node would copy each spec to do the same. A job with a unique key stays as it

@@ -145,7 +145,8 @@ pub async fn plan_rows(
 
     let sender = headers::parent_job(&call.headers)?;
     let view = call.view().await?;
-    let submitter = Submitter { user: call.context.principal.clone(), sender, scope: call.read_scope() };
+    let tenant = call.principal.verified_token().and_then(|verified| verified.token.tenant.clone());
+    let submitter = Submitter { user: call.context.principal.clone(), tenant, sender, scope: call.read_scope() };
     let plan = call.run_reader(view, move |view| Ok(Planner::new(view, submitter, name.into()).plan(request))).await?;
     Ok(JsonResponse::json(&plan.value).at_index(plan.index))
 }

@@ -1,0 +1,133 @@
+//! Keeps a unique key from joining different work (docs/reference/jobs.md, Unique keys). Applies since feature level 16.
+
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+
+use raftq_types::{
+    command::BatchItem,
+    ids::JobId,
+    job::{Job, OnConflict, Origin, Spec},
+    refusal::{Refusal, StateCause},
+    spec::derived_key::{is_derived, may_be_call_key},
+};
+
+use super::conflict;
+use crate::{
+    context::ApplyContext,
+    query::{key_owners::KeyOwner, resubmitted_list},
+    rows::keys,
+};
+
+/// A client without a token sends no user, and may well be the same person as any other.
+const ANONYMOUS: &str = "anonymous";
+
+/// Gives each job its tenant's own key, if another tenant has its derived key.
+pub fn separate_tenants<'a>(
+    context: &ApplyContext,
+    jobs: &'a [BatchItem],
+    default_policy: OnConflict,
+) -> Cow<'a, [BatchItem]> {
+    let mut separated = Cow::Borrowed(jobs);
+    if !context.state.rules().keys_separate_work {
+        return separated;
+    }
+
+    let mut first_owners = BTreeMap::new();
+    for (position, job) in jobs.iter().enumerate() {
+        let Ok(spec) = job else { continue };
+        let Some(key) = spec.unique.as_ref().filter(|key| is_derived(key) || may_be_call_key(key)) else { continue };
+        if matches!(spec.origin, Some(Origin::Rerun(_))) {
+            continue;
+        }
+
+        // A later `once` asks whether a command has ever succeeded. A written digest, however, must keep its text
+        // whenever it is free, or signals would not find the job.
+        let minds_finished = is_derived(key) || spec.on_conflict.unwrap_or(default_policy) == OnConflict::SkipSucceeded;
+        let owner = owner_of(context, spec);
+        match owner.separate_key(context.state, context.rows, key, minds_finished, first_owners.get(key)) {
+            Some(own) => separated.to_mut()[position] = Ok(Arc::new(Spec { unique: Some(own), ..Spec::clone(spec) })),
+            None => drop(first_owners.entry(key).or_insert(owner)),
+        }
+    }
+    separated
+}
+
+/// Rejects a request if job `id` belongs to another tenant. A signal can lack a spec.
+pub fn check_tenant(context: &ApplyContext, id: JobId, spec: Option<&Spec>) -> Result<(), Refusal> {
+    let tenant = context.token_tenant().or(spec.and_then(|spec| spec.tenant.as_ref()));
+    if !context.state.rules().keys_separate_work || tenant.is_none() {
+        return Ok(());
+    }
+
+    let sender = KeyOwner { user: Some(user_of(context, spec)), tenant: tenant.cloned() };
+    match context.spec(id) {
+        Some(stored) if sender.excludes(&KeyOwner::of_stored(&stored), context.state) => {
+            Err(StateCause::KeyOfOtherTenant { id }.into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a spec that `holder` would stand for, or be replaced by, although it is other work.
+pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnConflict) -> Result<(), Refusal> {
+    if !context.state.rules().keys_separate_work {
+        return Ok(());
+    }
+    let id = holder.id;
+    let Some(stored) = context.spec(id) else { return Ok(()) };
+
+    // A continuation can have any kind and payload, and is still the work that its first job began.
+    let first = if holder.chain().is_some() { context.spec(holder.first_of_chain()) } else { Some(stored.clone()) };
+    let matches = |is_same: fn(&Spec, &Spec) -> bool| {
+        is_same(spec, &stored) || first.as_ref().is_none_or(|first| is_same(spec, first))
+    };
+    if !matches(Spec::has_kinds_of) {
+        return Err(StateCause::KeyOfOtherKind { id }.into());
+    }
+
+    let is_changed = !matches(Spec::has_work_of);
+    let user = user_of(context, Some(spec));
+    let is_other_user = |other: &str| other != &*user && ![other, &*user].contains(&ANONYMOUS);
+    if is_changed && stored.submitted_by.as_deref().is_some_and(is_other_user) {
+        return Err(StateCause::KeyOfOtherUser { id }.into());
+    }
+
+    let takes_spec = || {
+        conflict::would_retry(context, holder, policy) && resubmitted_list::merged_spec(holder, &stored, spec).is_some()
+    };
+    let absorbs_request = holder.awaits_retry()
+        && match policy {
+            OnConflict::RetryFailed if !context.can_change(id) => true,
+            OnConflict::RetryFailed | OnConflict::SkipSucceeded | OnConflict::AddIfFailed => {
+                is_changed && !takes_spec()
+            }
+            OnConflict::Keep | OnConflict::Replace => false,
+        };
+    if absorbs_request { Err(StateCause::KeyOfFailedJob { id }.into()) } else { Ok(()) }
+}
+
+/// Like [`check_tenant`] and [`check_holder`], for a job that an earlier spec of the same submission will create.
+pub fn check_duplicate(context: &ApplyContext, first: &Spec, spec: &Spec) -> Result<(), Refusal> {
+    let is_other_work =
+        || !spec.has_kinds_of(first) || owner_of(context, spec).excludes(&owner_of(context, first), context.state);
+    if context.state.rules().keys_separate_work && is_other_work() {
+        return Err(StateCause::KeyOfOtherLine.into());
+    }
+    Ok(())
+}
+
+/// Call this after a submission has changed a job's spec. New work must not continue where the old work stopped.
+pub fn drop_outdated_checkpoint(context: &mut ApplyContext, id: JobId, old: &Spec) {
+    let job = context.live_job(id).filter(|job| context.state.rules().keys_separate_work && job.was_granted());
+    if job.is_some_and(|job| context.spec(id).is_some_and(|new| !new.has_op_of(old, job.current()))) {
+        context.state.changes.delete(keys::Checkpoint(id));
+    }
+}
+
+fn owner_of(context: &ApplyContext, spec: &Spec) -> KeyOwner {
+    let tenant = context.token_tenant().or(spec.tenant.as_ref()).cloned();
+    KeyOwner { user: Some(user_of(context, Some(spec))), tenant }
+}
+
+fn user_of(context: &ApplyContext, spec: Option<&Spec>) -> Arc<str> {
+    spec.and_then(|spec| spec.submitted_by.as_deref()).map_or_else(|| context.principal.clone(), Arc::from)
+}

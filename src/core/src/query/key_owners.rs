@@ -1,0 +1,71 @@
+//! Keeps the unique keys of tenants apart (docs/reference/jobs.md, Unique keys).
+//!
+//! A derived key stays with the tenant whose job has it, and every other tenant gets a key that includes its name. The
+//! stored jobs of all releases therefore keep their keys. Submissions and their dry runs both choose the key here.
+
+use std::sync::Arc;
+
+use raftq_types::{ids::JobId, job::Spec, spec::derived_key::key_of_tenant};
+
+use crate::{
+    query::once,
+    rows::{RowReader, keys},
+    state::State,
+};
+
+/// Whose work a job is.
+#[derive(Clone, Debug)]
+pub struct KeyOwner {
+    pub user: Option<Arc<str>>,
+    pub tenant: Option<Arc<str>>,
+}
+
+impl KeyOwner {
+    pub fn of_stored(spec: &Spec) -> Self {
+        Self { user: spec.submitted_by.as_deref().map(Arc::from), tenant: spec.tenant.clone() }
+    }
+
+    /// Returns the tenant, unless it is the default. A job stores the default as its user's name.
+    fn explicit_tenant(&self, state: &State) -> Option<&str> {
+        let is_fixed = || state.access.tokens.values().any(|token| token.tenant == self.tenant);
+        self.tenant.as_deref().filter(|_| self.tenant != self.user || is_fixed())
+    }
+
+    fn has_tenant_of(&self, other: &Self, state: &State) -> bool {
+        let [ours, theirs] = [self, other].map(|owner| owner.tenant.as_ref().or(owner.user.as_ref()));
+        ours == theirs || self.explicit_tenant(state) == other.explicit_tenant(state)
+    }
+
+    /// Returns whether both have explicit tenants, and those differ.
+    pub fn excludes(&self, other: &Self, state: &State) -> bool {
+        !self.has_tenant_of(other, state) && [self, other].iter().all(|owner| owner.explicit_tenant(state).is_some())
+    }
+
+    /// Returns the key that this owner gets instead of a derived key, if any. Finished jobs count only with
+    /// `minds_finished`. `earlier` has the key if no job does, because it comes first in the same request.
+    pub fn separate_key(
+        &self,
+        state: &State,
+        rows: &dyn RowReader,
+        key: &Arc<str>,
+        minds_finished: bool,
+        earlier: Option<&Self>,
+    ) -> Option<Arc<str>> {
+        let job_with = |key: &Arc<str>| {
+            state.job_with_unique_key(key).or_else(|| minds_finished.then(|| finished_job(state, rows, key))?)
+        };
+        let own_key = || key_of_tenant(key, self.explicit_tenant(state));
+
+        let Some(stored) = job_with(key).and_then(|id| state.changes.read(rows, keys::Spec(id))) else {
+            let is_taken = earlier.is_some_and(|other| !self.has_tenant_of(other, state));
+            return Some(own_key()).filter(|own| is_taken || job_with(own).is_some());
+        };
+        (!self.has_tenant_of(&Self::of_stored(&stored.spec), state)).then(own_key)
+    }
+}
+
+/// Prefers the success that `once` would return.
+fn finished_job(state: &State, rows: &dyn RowReader, key: &Arc<str>) -> Option<JobId> {
+    let keys::Unique(_, first) = state.changes.scan_prefix(rows, keys::Unique(key.clone(), JobId(0))).first_key()?;
+    Some(once::find_succeeded(&state.changes, rows, key).unwrap_or(first))
+}
