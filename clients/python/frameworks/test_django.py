@@ -194,7 +194,7 @@ def test_enqueue_in_transaction_submits_only_after_every_commit(tasks: Any) -> N
             other_database = read.enqueue(3)
             raise ZeroDivisionError
 
-        with pytest.raises(ValueError, match="JSON"):
+        with pytest.raises(TypeError, match="JSON"):
             read.enqueue(float("nan"))
 
     assert [exists(result) for result in (committed, savepoint, other_database)] == [True, False, False]
@@ -285,20 +285,6 @@ def test_commit_with_failing_hook_and_callback_submits_the_other_tasks(tasks: An
         check_out()
     assert [exists(result) for result in results] == [True, False, True]
     assert "division by zero" in caplog.text
-
-
-def test_commit_to_cluster_without_policies_submits_unique_tasks(tasks: Any) -> None:
-    read = tasks.read.using(run_after=timezone.now() + timedelta(days=1))
-    send = get_client().call
-
-    def reject_policies(request: Any, *timeout: float) -> Any:
-        if b"on_conflict" in request.body:
-            raise raftq.Invalid("unknown field", {"field": "on_conflict"})
-        return send(request, *timeout)
-
-    with mock.patch.object(get_client(), "call", reject_policies), transaction.atomic():
-        results = [with_options(read, unique=f"older-{number}").enqueue(number) for number in range(2)]
-    assert all(map(exists, results))
 
 
 def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> None:
@@ -422,11 +408,11 @@ def test_backend_with_invalid_option_is_improperly_configured(options: dict[str,
 @pytest.mark.parametrize("setting", ["JOB", "DEFAULTS"])
 def test_option_of_none_removes_the_value_of_the_backend(tasks: Any, setting: str) -> None:
     backend = RaftqBackend("default", {"OPTIONS": {setting: {"expire_ms": 1000, "timeout_s": 5}}})
-    with mock.patch("raftq.django.backend.submit_with_policy") as submit:
+    with mock.patch.object(raftq.Client, "submit") as submit:
         for task in (tasks.read, with_options(tasks.read, expire_ms=None), with_options(timeout_s=None)(tasks.read)):
             backend.enqueue(task, [1], {})
 
-    sent = [call.args[1].keys() & {"expire_ms", "timeout_s"} for call in submit.call_args_list]
+    sent = [call.kwargs.keys() & {"expire_ms", "timeout_s"} for call in submit.call_args_list]
     assert sent == [{"expire_ms", "timeout_s"}, {"timeout_s"}, {"expire_ms"}]
 
 

@@ -12,6 +12,7 @@ def claim(node: Node, queue: str, **options: Any) -> dict[str, int]:
     return {"job": grant["job"]["id"], "lease": grant["lease"]}
 
 
-def call(node: Node, lease: dict[str, int], verb: str, **fields: Any) -> None:
+def call(node: Node, lease: dict[str, int], verb: str, **fields: Any) -> Any:
     results = node.request("POST", "leases", {"items": [{**lease, "do": verb, **fields}]})["results"]
     assert results[0]["ok"], results
+    return results[0]

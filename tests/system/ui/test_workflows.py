@@ -7,12 +7,13 @@ from page import Page
 
 def test_open_workflow_follows_children_and_sends_signal(page: Page, node: Node) -> None:
     job = node.submit(kind="album", queue="albums")
+    lease = claim(node, "albums")
+    recorded = call(node, lease, "record", steps=[{"name": "list", "type": "run", "result": ["<b>a.jpg</b>"], "wall_ms": 1500}])
     steps = [
-        {"name": "list", "type": "run", "result": ["<b>a.jpg</b>"], "wall_ms": 1500},
         {"name": "resize", "type": "children", "jobs": [{"kind": "resize", "queue": "photos"}] * 25},
         {"name": "approval", "type": "signal", "timeout_ms": 5 * HOUR_MS},
     ]
-    call(node, claim(node, "albums"), "suspend", steps=steps)
+    call(node, lease, "suspend", since=recorded["steps"]["version"], steps=steps)
     page.open(f"jobs/{job}")
     page.see(".panel .callout", "Waiting for 25 child jobs of step resize", "Waiting for signal approval; times out")
     page.see(".step", "succeeded", "list", '["<b>a.jpg</b>"]', "1.5 s")
@@ -41,7 +42,7 @@ def test_open_workflow_follows_children_and_sends_signal(page: Page, node: Node)
 def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: Page, node: Node) -> None:
     job = node.submit(kind="order", queue="orders", retries=0)
     node.request("POST", f"jobs/{job}/signals", {"name": "paid"})
-    lease = claim(node, "orders", step_outcomes=True)
+    lease = claim(node, "orders")
     steps = [
         {"name": "charge", "type": "run", "result": "x" * 300 + " end"},
         {"name": "card", "type": "run", "abandoned": True},
@@ -66,7 +67,7 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     page.see("dialog", "These workflows have already run steps")
     page.click("dialog button", "Back")
 
-    lease = claim(node, "orders", step_outcomes=True)
+    lease = claim(node, "orders")
     steps = [{"name": "ship", "type": "run", "error": "too slow"}, {"name": "alert", "type": "run"}]
     call(node, lease, "record", steps=steps, running=[])
     call(node, lease, "finish", outcome="failure", fail_reason="step_failed", retryable=False)
@@ -90,8 +91,8 @@ def test_open_continued_workflow_leads_to_its_signals_and_backoff(page: Page, no
     job = node.submit(kind="cart", queue="carts")
     node.request("POST", f"jobs/{job}/signals", {"name": "add"})
     spec = {"kind": "cart", "queue": "carts", "retries": 1}
-    call(node, claim(node, "carts", step_outcomes=True), "finish", outcome="success", continue_as=spec, receipt={})
-    lease = claim(node, "carts", step_outcomes=True)
+    call(node, claim(node, "carts"), "finish", outcome="success", continue_as=spec, receipt={})
+    lease = claim(node, "carts")
 
     page.open(f"jobs/{job}")
     page.see(".panel .callout", f"Continued as job {lease['job']}")
@@ -107,8 +108,8 @@ def test_first_job_of_continued_workflow_shows_and_changes_the_latest_job(page: 
     spec = {"kind": "cart", "queue": "carts"}
     first = node.submit(**spec)
     for _ in range(2):
-        call(node, claim(node, "carts", step_outcomes=True), "finish", outcome="success", continue_as=spec, receipt={})
-    lease = claim(node, "carts", step_outcomes=True)
+        call(node, claim(node, "carts"), "finish", outcome="success", continue_as=spec, receipt={})
+    lease = claim(node, "carts")
 
     page.open(f"jobs/{first}")
     page.see(".panel header .badge", "running")
@@ -144,7 +145,7 @@ def test_retry_failed_jobs_skips_child_whose_parent_received_the_failure(page: P
 def test_restart_mixed_failures_changes_only_the_workflows_that_need_it(page: Page, node: Node) -> None:
     def fail_workflow(kind: str, *names: str) -> int:
         job = node.submit(kind=kind, queue="shop", retries=0)
-        lease = claim(node, "shop", step_outcomes=True)
+        lease = claim(node, "shop")
         steps = [{"name": name, "type": "run", **({"error": "offline"} if name == "ship" else {})} for name in names]
         call(node, lease, "record", steps=steps, running=[])
         call(node, lease, "finish", outcome="failure", fail_reason="step_failed", retryable=False)
