@@ -22,7 +22,7 @@ macro_rules! command_of {
 }
 
 impl Spec {
-    /// Makes commands without a `cwd` run in `directory`, if the machine that runs them has it.
+    /// Makes commands without a `cwd` run in `directory`.
     pub fn submitted_in(&mut self, directory: &str) {
         command_of!(self).set_submit_dir(directory);
         self.ops.iter_mut().flatten().for_each(|op| op.set_submit_dir(directory));

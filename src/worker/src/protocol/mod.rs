@@ -70,9 +70,6 @@ pub struct StartRequest {
     /// The PATH in which `argv[0]` is looked up.
     pub path: String,
     pub cwd: PathBuf,
-    /// Whether the command fails if the directory is missing. Otherwise the command runs in `/`, with a note in the
-    /// job's log.
-    pub needs_cwd: bool,
     /// The directory for the command's files.
     pub scratch: PathBuf,
     pub stdin_file: Option<PathBuf>,

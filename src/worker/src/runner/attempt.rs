@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use super::{
     RunnerInner, Task,
     environment::CommandEnvironment,
-    exec_args::{BuiltinOp, CommandLine, ExecOp, Shell, WorkingDir},
+    exec_args::{BuiltinOp, CommandLine, ExecOp, Shell},
     inherit_cwd::inherit_from_parent,
     report::{AttemptOutcome, AttemptReport},
     scratch::{ScratchDir, ScratchResults, ensure_directory},
@@ -133,7 +133,7 @@ async fn execute(
         None => AttemptReport::failure(FailureReason::LostContact, "lost the connection to the supervisor"),
     };
     for child in &mut report.jobs {
-        *child = inherit_from_parent(child, exec.cwd.path(), exec.run_as.as_deref());
+        *child = inherit_from_parent(child, &exec.cwd, exec.run_as.as_deref());
     }
 
     match exec.command_line {
@@ -414,8 +414,7 @@ fn start_message(
         path: variables.get("PATH").cloned().unwrap_or_default(),
         env,
         env_file,
-        cwd: exec.cwd.path().to_owned(),
-        needs_cwd: !matches!(exec.cwd, WorkingDir::SubmitDir(_)),
+        cwd: exec.cwd.clone(),
         scratch: scratch.directory().to_owned(),
         stdin_file: exec.stdin_file.clone(),
         stdout_file: output_file(&exec.stdout_file),

@@ -32,7 +32,7 @@ pub(crate) enum BuiltinOp {
 #[derive(Debug, PartialEq)]
 pub(crate) struct ExecOp {
     pub command_line: CommandLine,
-    pub cwd: WorkingDir,
+    pub cwd: PathBuf,
     pub env: BTreeMap<String, String>,
     pub stdin_file: Option<PathBuf>,
     /// Names with `%j` for the job's id.
@@ -44,33 +44,10 @@ pub(crate) struct ExecOp {
     pub run_as: Option<String>,
 }
 
-/// In which directory a command runs.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) enum WorkingDir {
-    /// The job specifies the directory, and fails if it is missing.
-    Explicit(PathBuf),
-    /// The directory in which the job was submitted, if this machine has it.
-    SubmitDir(PathBuf),
-    /// `/`, as for any service. The node's own directory means nothing to a job.
-    Root,
-}
-
-impl WorkingDir {
-    fn new(explicit: Option<String>, env: Option<&BTreeMap<String, String>>) -> Self {
-        let submit_dir = env.and_then(|env| env.get(SUBMIT_DIR)).filter(|directory| directory.starts_with('/'));
-        match (explicit, submit_dir) {
-            (Some(explicit), _) => Self::Explicit(explicit.into()),
-            (None, Some(directory)) => Self::SubmitDir(directory.into()),
-            (None, None) => Self::Root,
-        }
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        match self {
-            Self::Explicit(directory) | Self::SubmitDir(directory) => directory,
-            Self::Root => Path::new("/"),
-        }
-    }
+/// Returns the job's directory, or else its submitter's, or else `/`. The node's own directory means nothing to a job.
+fn working_dir(explicit: Option<&str>, env: Option<&BTreeMap<String, String>>) -> PathBuf {
+    let submit_dir = env.and_then(|env| env.get(SUBMIT_DIR)).filter(|directory| directory.starts_with('/'));
+    explicit.or(submit_dir.map(String::as_str)).unwrap_or("/").into()
 }
 
 #[derive(Debug, PartialEq)]
@@ -124,7 +101,7 @@ impl From<ExecArgs> for ExecOp {
                 Some(argv) => CommandLine::Argv(argv),
                 None => CommandLine::Shell(args.shell.unwrap_or_default()),
             },
-            cwd: WorkingDir::new(args.cwd, args.env.as_ref()),
+            cwd: working_dir(args.cwd.as_deref(), args.env.as_ref()),
             env: args.env.unwrap_or_default(),
             stdin_file: args.stdin_file.map(PathBuf::from),
             stdout_file: args.stdout_file,
@@ -235,13 +212,10 @@ mod tests {
             Ok(BuiltinOp::Exec(exec)) => exec.cwd,
             other => panic!("{other:?}"),
         };
-        assert_eq!(cwd(r#"{"shell": "x"}"#), WorkingDir::Root);
-        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#), WorkingDir::SubmitDir("/srv".into()));
-        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "srv"}}"#), WorkingDir::Root);
-        assert_eq!(
-            cwd(r#"{"shell": "x", "cwd": "/a", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#),
-            WorkingDir::Explicit("/a".into())
-        );
+        assert_eq!(cwd(r#"{"shell": "x"}"#), Path::new("/"));
+        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#), Path::new("/srv"));
+        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "srv"}}"#), Path::new("/"));
+        assert_eq!(cwd(r#"{"shell": "x", "cwd": "/a", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#), Path::new("/a"));
     }
 
     #[test]

@@ -1,8 +1,7 @@
 //! Passes a command's directory and user on to the jobs that it submits. A child job that specifies no directory runs
 //! in its parent's directory, as it would if the command had started it directly.
 //!
-//! The directory is passed as an environment variable of the op. A worker that recognizes the variable runs the command
-//! there if possible.
+//! The directory is passed as an environment variable of the op, which applies unless the op has a `cwd`.
 
 use std::{fmt, path::Path};
 

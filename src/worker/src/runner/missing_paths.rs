@@ -21,7 +21,7 @@ pub fn missing_paths(task: &Task, reason: FailureReason) -> Vec<String> {
     let Ok(BuiltinOp::Exec(exec)) = BuiltinOp::parse(&task.kind, &task.args) else { return Vec::new() };
     let wanted = match reason {
         // A missing directory takes precedence over missing files inside it.
-        _ if !exec.cwd.path().is_dir() => vec![exec.cwd.path().to_owned()],
+        _ if !exec.cwd.is_dir() => vec![exec.cwd.clone()],
         FailureReason::NotFound | FailureReason::NotExecutable => missing_program_paths(task, &exec),
         FailureReason::EnvInvalid => required_paths(task, &exec),
         _ => Vec::new(),
@@ -52,7 +52,7 @@ fn missing_program_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
 
     let mut seen = BTreeSet::new();
     names
-        .map(|name| candidate_paths(name, exec.cwd.path(), path))
+        .map(|name| candidate_paths(name, &exec.cwd, path))
         .filter(|candidates| !candidates.iter().any(|candidate| candidate.exists()))
         .flatten()
         .filter(|candidate| seen.insert(candidate.clone()))
@@ -112,7 +112,7 @@ fn required_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
     let written = [&exec.stdout_file, &exec.stderr_file].into_iter().flatten();
     let written = written.filter_map(|name| expand_file_name(name, task.job.0)).map(PathBuf::from);
     let directories = written.filter_map(|file| file.parent().map(PathBuf::from));
-    read.chain(directories).map(|file| exec.cwd.path().join(file)).collect()
+    read.chain(directories).map(|file| exec.cwd.join(file)).collect()
 }
 
 #[cfg(test)]

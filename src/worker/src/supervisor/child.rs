@@ -102,8 +102,8 @@ fn prepare(settings: &ChildSettings, start: &mut StartRequest, pipes: &ChildPipe
     }
 
     // From here on, the kernel checks each path against the permissions of the command's user.
-    if let Some(line) = start.resolve_cwd() {
-        StartEvent::Log(line).send(&pipes.status);
+    if let Some(directory) = start.missing_pwd().map(str::to_owned) {
+        start.env.push(&["PWD=", &directory]);
     }
     paths::check_cwd(&start.cwd)?;
     chdir(&start.cwd).map_err(|error| step_failed(start, "chdir", error))?;

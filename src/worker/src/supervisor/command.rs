@@ -291,7 +291,7 @@ impl RunningCommand {
 
     /// Reads standard output, and returns the directives in it.
     pub fn read_stdout(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> DirectiveLines {
-        let mut lines = self.start_status.take_log();
+        let mut lines = Vec::new();
         let directives = &mut self.directives;
         self.stdout.read(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         keep_newest_lines(lines)
@@ -324,7 +324,7 @@ impl RunningCommand {
 
     /// Reads what is left in the pipes once no process can write to them.
     pub fn drain(&mut self, poller: &mut Poller, outputs: &mut OutputSocket) -> DirectiveLines {
-        let mut lines = self.start_status.take_log();
+        let mut lines = Vec::new();
         let directives = &mut self.directives;
         self.stdout.drain(poller, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         self.stderr.drain(poller, outputs, |_| ());

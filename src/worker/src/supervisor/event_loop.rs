@@ -278,15 +278,6 @@ impl EventLoop {
         }
     }
 
-    /// Forwards the lines that children logged during startup. For a silent command, these lines would otherwise be
-    /// delayed until it exits.
-    pub fn send_start_logs(&mut self) {
-        let logs: Vec<_> = self.jobs.values_mut().map(|job| (job.lease, job.start_status.take_log())).collect();
-        for (lease, lines) in logs {
-            self.send_lines(lease, DirectiveLines { lines, dropped: 0 });
-        }
-    }
-
     fn send_lines(&mut self, lease: u64, DirectiveLines { mut lines, mut dropped }: DirectiveLines) {
         // A node that has stopped reading must not make this process grow.
         if self.node.is_full() {

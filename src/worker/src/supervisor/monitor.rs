@@ -107,7 +107,6 @@ impl EventLoop {
         // CPU time.
         let should_measure = purpose == ScanPurpose::Measure && now >= self.next_scan_at;
         if should_measure {
-            self.send_start_logs();
             self.measure(&trees, now);
         }
 

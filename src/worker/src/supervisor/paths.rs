@@ -19,21 +19,6 @@ use super::{
 };
 
 impl StartRequest {
-    /// Chooses the working directory. If the submitter's directory is optional and missing, falls back to `/` and
-    /// returns a line for the job's log.
-    pub fn resolve_cwd(&mut self) -> Option<String> {
-        let mut line = None;
-        if !self.needs_cwd && check_cwd(&self.cwd).is_err() {
-            let missing = self.cwd.display();
-            line = Some(format!("the job was submitted in {missing}, which is not on this machine; it runs in /"));
-            self.cwd = "/".into();
-        }
-        if let Some(directory) = self.missing_pwd().map(str::to_owned) {
-            self.env.push(&["PWD=", &directory]);
-        }
-        line
-    }
-
     /// The value for `PWD`, unless the job sets that variable. Without `PWD`, the command's shell and a `raftq submit`
     /// in it would see the target of a symbolic link instead of the job's path. Accesses no path.
     pub fn missing_pwd(&self) -> Option<&str> {

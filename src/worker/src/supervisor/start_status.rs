@@ -12,8 +12,6 @@ use super::direct::DirectStart;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum StartEvent {
-    /// A line for the job's log.
-    Log(String),
     /// The command cannot start, and the child is about to exit.
     Failed(ExitKind),
 }
@@ -33,7 +31,6 @@ pub struct StartStatus {
     /// `None` once the child has called `execve` or exited.
     pipe: Option<File>,
     inbox: Vec<u8>,
-    log: Vec<String>,
     failure: Option<ExitKind>,
     /// The memory that a directly started child uses while the pipe is open.
     direct: Option<DirectStart>,
@@ -44,19 +41,13 @@ pub struct StartStatus {
 impl StartStatus {
     /// The pipe must be nonblocking.
     pub fn new(pipe: OwnedFd, direct: Option<DirectStart>) -> Self {
-        Self { pipe: Some(pipe.into()), inbox: Vec::new(), log: Vec::new(), failure: None, direct, retry: None }
+        Self { pipe: Some(pipe.into()), inbox: Vec::new(), failure: None, direct, retry: None }
     }
 
     /// Whether the child is alive and has not yet become the command.
     pub fn is_pending(&mut self) -> bool {
         self.poll();
         self.pipe.is_some()
-    }
-
-    /// Returns new lines for the job's log, formatted as directives.
-    pub fn take_log(&mut self) -> Vec<String> {
-        self.poll();
-        std::mem::take(&mut self.log)
     }
 
     /// Returns the reason that the command could not start, if the child reported one.
@@ -81,11 +72,8 @@ impl StartStatus {
             self.retry = self.direct.take().and_then(|direct| unsafe { direct.release() }).map(Box::new);
         }
 
-        for event in decode::<StartEvent>(&mut self.inbox).unwrap_or_default() {
-            match event {
-                StartEvent::Log(line) => self.log.push(format!("log {line}")),
-                StartEvent::Failed(end) => self.failure = Some(end),
-            }
+        if let Some(StartEvent::Failed(end)) = decode(&mut self.inbox).unwrap_or_default().pop() {
+            self.failure = Some(end);
         }
     }
 }

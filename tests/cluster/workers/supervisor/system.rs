@@ -189,7 +189,7 @@ async fn memory_limit_after_slow_measurement_is_enforced() {
 }
 
 #[tokio::test]
-async fn command_runs_in_submit_directory_if_it_exists() {
+async fn command_runs_in_submit_directory_or_fails() {
     let worker = StandaloneWorker::new();
     let home = worker.directory.path().canonicalize().unwrap();
     let line = r#"pwd; echo '{"argv": ["./part"]}' > $RAFTQ_JOBS_FILE"#;
@@ -201,10 +201,8 @@ async fn command_runs_in_submit_directory_if_it_exists() {
     assert_eq!(there.take_updates().log, Vec::<String>::new());
 
     let elsewhere = worker.start(json!({"shell": "pwd", "env": {"RAFTQ_SUBMIT_DIR": "/no/such/place"}}));
-    assert_eq!(report_of(&elsewhere).await.stdout.text, "/\n");
-    let log = elsewhere.take_updates().log;
-    assert_eq!(log.len(), 1, "{log:?}");
-    assert!(log[0].contains("/no/such/place"), "{log:?}");
+    assert_failed(&report_of(&elsewhere).await, FailureReason::CwdMissing);
+
     let link = home.join("current");
     std::os::unix::fs::symlink(&home, &link).unwrap();
     let through_link = worker.run(json!({"shell": "pwd; printenv PWD", "cwd": link})).await;
