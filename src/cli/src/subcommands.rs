@@ -152,9 +152,8 @@ pub enum Command {
                             Examples:\n  raftq unhold 17\n  raftq unhold --queue etl")]
     Unhold(modify::UnholdArgs),
     /// Change the fields of jobs that are not running
-    #[command(after_help = "Takes the flags of `raftq submit`, and leaves other fields unchanged. -q, -g, -n and \
-                            --unique select jobs, so use --set to change those fields. --tenant changes the tenant, \
-                            so use --filter to select by tenant.\n\n\
+    #[command(after_help = "Takes the flags of `raftq submit`, and leaves other fields unchanged. -q, -g, -n, \
+                            --tenant and --unique select jobs, so use --set to change those fields.\n\n\
                             Examples:\n  \
                             raftq edit 17 --time-limit 2h --retries 3\n  \
                             raftq edit 17 --delay 3h --priority high\n  \

@@ -130,8 +130,13 @@ fn edit_with_selector_changes_only_unfinished_matching_jobs() {
     bash_ok(&cluster, "raftq submit -g night --tenant old -q idle --array 1-2 -- true");
     bash_ok(&cluster, "raftq submit --tenant old -q idle -- true");
 
-    assert!(bash_ok(&cluster, "raftq edit -g night --tenant new --dry-run").starts_with("matched\t2\nchanged\t0\n"));
-    bash_ok(&cluster, "raftq edit -g night --tenant new");
+    assert!(
+        bash_ok(&cluster, "raftq edit -g night --set tenant=new --dry-run").starts_with("matched\t2\nchanged\t0\n")
+    );
+    bash_ok(&cluster, "raftq edit -g night --set tenant=new");
     assert_eq!(bash_ok(&cluster, "raftq list -o tenant"), "old\nnew\nnew\nold\n");
-    assert_eq!(bash(&cluster, "raftq edit --tenant new").code, 2);
+
+    assert_eq!(bash(&cluster, "raftq edit -q idle --tenant new").code, 2);
+    bash_ok(&cluster, "raftq edit -q idle --tenant new --retries 3");
+    assert_eq!(bash_ok(&cluster, "raftq list -q idle -o tenant,retries"), "new\t3\nnew\t3\nold\t0\n");
 }

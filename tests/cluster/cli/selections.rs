@@ -18,9 +18,8 @@ fn confirm_change_states_the_selection_and_the_values() {
     let session = Session::new(&cluster, "q");
     session.submit_each(&[session.task(1), session.task(1), session.task(1)]);
 
-    let edit = declined(&cluster, "edit -q q --tenant acme");
+    let edit = declined(&cluster, "edit -q q --set tenant=acme");
     assert!(edit.contains("set tenant=acme on 3 jobs (queue q)? [y/N]"), "{edit}");
-    assert!(edit.contains("--tenant sets the tenant of every selected job"), "{edit}");
 
     let delete = declined(&cluster, "delete --filter 'received_at > 7d'");
     assert!(delete.contains("delete 3 jobs (received_at > 7d, where 7d means "), "{delete}");

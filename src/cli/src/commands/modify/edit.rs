@@ -53,17 +53,17 @@ impl EditArgs {
         }
 
         let mut fields = self.job.patch()?;
-        // Other commands select jobs with this flag.
-        fields.extend(self.select.selection.tenant.take().map(|tenant| ("tenant".to_owned(), tenant.into())));
         // The flags come first, so that `--set resources.io=1` adds to `--gpus` instead of being overwritten.
         for (path, value) in self.set {
             set_field(&mut fields, &path, value).map_err(CliError::usage)?;
         }
 
         if fields.is_empty() && self.job.row_requests().is_empty() {
-            return Err(CliError::usage(
-                "cannot edit jobs: no change is specified; pass a flag such as --retries 3, or --set FIELD=VALUE",
-            ));
+            let hint = match self.select.selection.tenant {
+                Some(_) => "--tenant selects jobs, so change their tenant with --set tenant=NAME",
+                None => "pass a flag such as --retries 3, or --set FIELD=VALUE",
+            };
+            return Err(CliError::usage(format!("cannot edit jobs: no change is specified; {hint}")));
         }
         if let Some(version) = self.if_version {
             fields.entry("version").or_insert(version.into());
@@ -77,12 +77,6 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     args.job.warnings().iter().for_each(|remark| context.output.note(remark));
     let requests = args.job.row_requests();
     let assigned = args.set.iter().map(|(path, _)| path.clone()).collect();
-    let selection = &args.select.selection;
-    if selection.tenant.is_some() && selection.property_count() > 1 {
-        context
-            .output
-            .note("--tenant sets the tenant of every selected job; to select by tenant, use --filter 'tenant = NAME'");
-    }
 
     let (mut target, mut patch) = args.into_parts()?;
     lookup::check_selection(context, &target.selection).await?;
@@ -228,7 +222,6 @@ fn describe_patch(patch: &Map<String, Value>) -> String {
 /// Adapts a flag that is shared with another command. The defaults of a new job do not apply to an edit.
 fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
-        "tenant" => flag.help_heading("Scheduling").help("Tenant on whose behalf the job runs"),
         "args" => flag.requires(Resettable::Reset).help("Arguments to merge into the job's own, as JSON or @FILE"),
         "limit" => flag.help("Replace the job's limit groups, in the syntax of `raftq submit --limit`. Repeatable"),
         "depends" => flag.hide(true).value_parser(removed::reject::<Depends>),
@@ -285,10 +278,10 @@ mod tests {
     }
 
     #[test]
-    fn edit_with_selector_flags_changes_only_the_tenant() {
-        let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -- 17 20-21").unwrap();
-        assert_eq!(Value::from(patch), json!({ "tenant": "acme" }));
-        assert_eq!(target.selection.property_count(), 4);
+    fn edit_with_selector_flags_leaves_their_fields_unchanged() {
+        let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -r 2 -- 17 20-21").unwrap();
+        assert_eq!(Value::from(patch), json!({ "retries": 2 }));
+        assert_eq!(target.selection.property_count(), 5);
         assert_eq!(target.selection.ids(), vec![17, 20, 21]);
     }
 
