@@ -1,4 +1,4 @@
-//! Keeps a spreadsheet from evaluating an exported cell, and restores the cell when a table is read.
+//! Keeps a spreadsheet from evaluating an exported cell.
 //!
 //! A spreadsheet can split a line at another separator than ours, such as the semicolon in many locales, so the text
 //! after each separator is guarded too. After a comma, only `=` is guarded, to keep lists of numbers intact.
@@ -19,20 +19,17 @@ pub fn neutralize(text: &str) -> String {
     guarded
 }
 
-/// The inverse of [`neutralize`].
-pub fn restore(text: &str) -> String {
-    let mut restored = String::with_capacity(text.len());
-    for part in text.split_inclusive(SEPARATORS) {
-        let unguarded = part.strip_prefix('\'').filter(|rest| needs_guard(&restored, rest, part.len() == text.len()));
-        restored.push_str(unguarded.unwrap_or(part));
-    }
-    restored
+/// Returns whether the cell's last apostrophe is where [`neutralize`] adds one. No such apostrophe closes a quotation.
+pub fn looks_neutralized(text: &str) -> bool {
+    text.rsplit_once('\'').is_some_and(|(before, rest)| {
+        let is_whole_cell = before.is_empty();
+        (is_whole_cell || before.ends_with(SEPARATORS)) && needs_guard(before, rest, is_whole_cell)
+    })
 }
 
-/// A part that already looks guarded gets another apostrophe, or [`restore`] would remove the user's own.
 fn needs_guard(before: &str, part: &str, is_whole_cell: bool) -> bool {
     let is_ignored = |letter: char| letter.is_whitespace() || letter.is_control() || letter == '"';
-    let content = part.trim_start_matches('\'').trim_start_matches(is_ignored);
+    let content = part.trim_start_matches(is_ignored);
     let prefixes = if before.ends_with(',') { &FORMULA_PREFIXES[..1] } else { &FORMULA_PREFIXES[..] };
     content.starts_with(prefixes) && !(is_whole_cell && is_number(part.trim()))
 }
@@ -58,11 +55,12 @@ mod tests {
     }
 
     #[test]
-    fn restore_neutralized_text_yields_the_original() {
-        let letters = ["", "'", "-", "=", "5", "a", ",", ";", " "];
-        let texts = (0..letters.len().pow(4)).map(|number| {
-            (0..4).map(|place| letters[number / letters.len().pow(place) % letters.len()]).collect::<String>()
-        });
-        texts.for_each(|text| assert_eq!(restore(&neutralize(&text)), text));
+    fn recognize_neutralized_text_ignores_quotations() {
+        for text in ["--lr 0.1", "=A1", "a;-b", "-a;-b"] {
+            assert!(looks_neutralized(&neutralize(text)), "{text}");
+        }
+        for text in ["'--lr 0.1'", "'-a,b' c", "5'-end", "'-5", "'x", "--lr"] {
+            assert!(!looks_neutralized(text), "{text}");
+        }
     }
 }

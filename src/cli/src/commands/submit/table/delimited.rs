@@ -94,7 +94,7 @@ impl Header {
         let mut header = Self { columns: Vec::new(), is_padded };
 
         for field in &record.fields {
-            let name = formulas::restore(header.value(field, line)?.trim());
+            let name = header.value(field, line)?.trim().to_owned();
             if table.columns.contains(&name) {
                 return Err(SyntaxError {
                     line,
@@ -128,7 +128,13 @@ impl Header {
         for (at, column) in self.columns.iter().enumerate() {
             let Some(column) = *column else { continue };
             let text = fields.get(at).map_or(Ok(""), |field| self.value(field, *line))?;
-            cells.push(Cell { column, value: CellValue::Text(formulas::restore(text)) });
+            if formulas::looks_neutralized(text) {
+                let message = format!(
+                    "`{text}` has an apostrophe that exports add for spreadsheets; remove it, or use JSON to keep it"
+                );
+                return Err(SyntaxError { line: *line, message });
+            }
+            cells.push(Cell { column, value: CellValue::Text(text.to_owned()) });
         }
         let omitted = self.columns.iter().skip(fields.len()).flatten().copied().collect();
         Ok(Row { line: *line, cells, omitted })

@@ -14,6 +14,7 @@ impl TableJobs {
         }
         self.check_shell_text()?;
         self.check_labels()?;
+        self.check_output_files()?;
         self.check_short_rows()
     }
 
@@ -43,6 +44,20 @@ impl TableJobs {
             )),
             None => Ok(()),
         }
+    }
+
+    /// A program can need braces in its arguments, but these paths are only for raftq.
+    fn check_output_files(&self) -> Result<(), String> {
+        let spec = &self.template.spec;
+        for path in spec.stdout_file.iter().chain(&spec.stderr_file) {
+            if let Some(name) = placeholders::unknown_names(path, &self.table.columns).first() {
+                return Err(format!(
+                    "`{{{name}}}` names no column, so rows would share the file {path}; for literal braces, redirect \
+                     the output in --shell"
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// A command that names no column reads the variables itself, so it can use any of them.
