@@ -85,6 +85,11 @@ impl ReferenceTime {
         }
     }
 
+    /// Returns whether a valid time means the same in every time zone, as `2h` and `2026-12-24T06:10Z` do.
+    pub fn is_universal(&self, text: &str) -> bool {
+        text.trim().parse::<Timestamp>().is_ok() || self.parse_relative(&text.to_lowercase(), Direction::Past).is_some()
+    }
+
     fn parse_day(&self, words: &[&str], toward: Direction) -> Option<Range<u64>> {
         let date = self.parse_date(words, toward)?;
         Some(self.to_unix_ms(date, Time::midnight())?..self.to_unix_ms(date.tomorrow().ok()?, Time::midnight())?)

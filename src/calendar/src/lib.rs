@@ -23,6 +23,7 @@ use raftq_types::{ids::WallMs, refusal::Refusal, schedule::Timing};
 
 use self::{cron::ZonedCron, expression::CronExpression};
 pub use human_time::{Direction, ReferenceTime};
+pub use time_zones::portable_zone_name;
 
 /// This zone needs no database.
 const UTC: &str = "UTC";

@@ -41,6 +41,21 @@ fn select_by_period_covers_the_jobs_that_a_list_shows() {
 }
 
 #[test]
+fn filter_by_local_time_in_zone_without_name_never_assumes_utc() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    session.submit(&session.task(1));
+    let list = |zone: &str, filter: &str| {
+        bash(&cluster, &format!(r#"export TZ={zone}; raftq list -o id --filter "received_at {filter}""#))
+    };
+
+    assert_eq!(list("JST-9", "> $(date -d '-1 hour' +%FT%R)").stdout, "1\n");
+    assert_eq!(list("ODD-3:17", "> 1h").stdout, "1\n");
+    let unknown = list("ODD-3:17", "> yesterday");
+    assert!(unknown.code != 0 && unknown.stderr.contains("TZ="), "{}", unknown.stderr);
+}
+
+#[test]
 fn select_queue_reports_the_skipped_jobs_and_their_flag() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

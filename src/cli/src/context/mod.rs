@@ -170,7 +170,7 @@ impl CliContext {
     /// Sends a request and decodes the response. Numbers in user-supplied JSON retain their full precision until
     /// [`Console`] prints them.
     pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, CliError> {
-        let mut response = self.client.call(call.in_time_zone(units::time_zone())).await?;
+        let mut response = self.client.call(call.in_time_zone(Some(units::time_zone().to_owned()))).await?;
         if let Ok(Cow::Owned(escaped)) = std::str::from_utf8(&response.body).map(big_numbers::escape_numbers) {
             response.body = escaped.into();
         }

@@ -5,6 +5,7 @@ use std::{
     fmt,
     path::{Path, PathBuf},
     str::FromStr,
+    sync::LazyLock,
     time::Duration,
 };
 
@@ -12,7 +13,7 @@ use clap::builder::{PathBufValueParser, StringValueParser, TypedValueParser};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
 use raftq_calendar::duration::{self, InvalidDuration};
-use raftq_calendar::{Direction, ReferenceTime};
+use raftq_calendar::{Direction, ReferenceTime, portable_zone_name};
 use raftq_common::{clock::Clock, home};
 use raftq_types::units;
 
@@ -206,9 +207,13 @@ pub fn reference_time() -> ReferenceTime {
     ReferenceTime::in_system_zone(WallMs(Clock::system().wall_ms()))
 }
 
-/// The name of this machine's time zone, if it has one.
-pub fn time_zone() -> Option<String> {
-    TimeZone::system().iana_name().map(str::to_owned)
+/// Returns the name with which a node reads local times as this machine does. It rejects them if no name fits.
+pub fn time_zone() -> &'static str {
+    static NAME: LazyLock<Option<String>> = LazyLock::new(|| {
+        let now = Timestamp::from_millisecond(i64::try_from(Clock::system().wall_ms()).ok()?).ok()?;
+        portable_zone_name(&TimeZone::system(), now)
+    });
+    NAME.as_deref().unwrap_or("unnamed")
 }
 
 const PAST_FORMS: &str = "expected a time such as today, yesterday, 06:10, 2h or 2026-12-24";

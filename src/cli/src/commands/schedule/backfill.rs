@@ -1,5 +1,6 @@
 //! `raftq schedule backfill`: submits a schedule's job for past times.
 
+use jiff::tz::TimeZone;
 use raftq_api::{
     BackfillRequest,
     endpoints::{BackfillSchedule, ShowSchedule},
@@ -94,7 +95,8 @@ async fn note_kept_work(context: &CliContext, name: &str, mut request: BackfillR
 
 /// Says how the range was read, because a date can mean another day in the schedule's time zone.
 async fn note_time_zone(context: &CliContext, name: &str, range: BackfillRequest) {
-    let own_zone = units::time_zone().unwrap_or_else(|| "the local time zone".to_owned());
+    let system_zone = TimeZone::system();
+    let own_zone = system_zone.iana_name().unwrap_or("the local time zone");
     let from = units::format_time_with_zone(range.from);
     let to = units::format_time_with_zone(range.to);
     context.output.note(&format!("dates are read in {own_zone}, so the range is {from} to {to}"));

@@ -8,7 +8,7 @@ pub mod read;
 pub mod response;
 pub mod signature;
 
-use std::{any::Any, ops::Range, sync::Arc, time::Duration};
+use std::{any::Any, cell::Cell, sync::Arc, time::Duration};
 
 use axum::{
     body::Bytes,
@@ -17,7 +17,7 @@ use axum::{
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
 use raftq_api::{
-    ErrorBody,
+    ErrorBody, Times,
     endpoints::{Endpoint, Route, SubmitJobs},
 };
 use raftq_calendar::{Direction, ReferenceTime};
@@ -451,16 +451,29 @@ impl ApiRequest {
         self.principal.redaction(&self.context.principal)
     }
 
-    /// Returns a parser for human-written times, which uses the client's time zone if the request specifies a zone.
-    pub fn time_parser(&self) -> impl Fn(&str, bool) -> Option<Range<u64>> + use<> {
+    /// Calls `parse` with a parser for human-written times in the client's time zone. An unknown zone is an error only
+    /// for a time that depends on it, because the CLI and browsers send their zone with every request.
+    pub fn with_times<T>(&self, parse: impl FnOnce(Times<'_>) -> Result<T, ApiError>) -> Result<T, ApiError> {
         let now = WallMs(self.http.node.clock().wall_ms());
         let zone = self.headers.get(TIME_ZONE).and_then(|zone| zone.to_str().ok());
-        // A browser may know a zone that this node does not.
-        let reference = ReferenceTime::new(now, zone).or_else(|_| ReferenceTime::new(now, None));
-        move |text, is_future| {
-            let direction = if is_future { Direction::Future } else { Direction::Past };
-            reference.as_ref().ok()?.parse_span(text, direction)
-        }
+        let (reference, unknown_zone) = match ReferenceTime::new(now, zone) {
+            Ok(reference) => (reference, None),
+            Err(_) => (ReferenceTime::new(now, None)?, zone),
+        };
+
+        let has_local_time = Cell::new(false);
+        let parsed = parse(&|text: &str, is_future: bool| {
+            let span = reference.parse_span(text, if is_future { Direction::Future } else { Direction::Past })?;
+            has_local_time.set(has_local_time.get() || !reference.is_universal(text));
+            Some(span)
+        })?;
+
+        let Some(zone) = unknown_zone.filter(|_| has_local_time.get()) else { return Ok(parsed) };
+        let message = format!(
+            "cannot read a local time in the unknown time zone '{zone}'; name the zone, as with TZ=Europe/Berlin, or \
+             write a time such as 2h or 2026-12-24T06:10Z"
+        );
+        Err(ApiError::invalid(TIME_ZONE, &message))
     }
 }
 

@@ -57,7 +57,7 @@ pub async fn list(
     let parent_job = headers::parent_job(&call.headers)?;
     // Archiving never changes which jobs make up a batch.
     let archived = params.archived.or(Some(members == Some(MemberScope::Batch)));
-    let mut request = parse_query(JobListQuery { archived, ..params }, &call.time_parser())?;
+    let mut request = call.with_times(|times| parse_query(JobListQuery { archived, ..params }, times))?;
     request.selection.only_current = members.is_some() && request.selection.group.is_none();
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();

@@ -72,7 +72,7 @@ fn build_selection(call: &ApiRequest, params: SelectorParams, purpose: Purpose) 
     let form =
         if params.ids.is_some() { SelectionForm::Ids } else { SelectionForm::Conditions { archived: params.archived } };
 
-    let conditions = params.parse(&call.time_parser())?;
+    let conditions = call.with_times(|times| Ok(params.parse(times)?))?;
     let selector = JobSelector { scope: call.read_scope(), redaction: call.redaction(), ..conditions };
     let requester = Requester { user: call.context.principal.clone(), job: headers::parent_job(&call.headers)? };
     Ok(Selection::new(purpose, form, selector, requester))

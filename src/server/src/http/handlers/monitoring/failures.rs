@@ -23,7 +23,7 @@ pub async fn failures(
     QueryParams(params): QueryParams<FailuresQuery>,
     call: ApiRequest,
 ) -> JsonResult<FailuresResponse> {
-    let query = parse_query(&call, params)?;
+    let query = call.with_times(|times| parse_query(&call, params, times))?;
     let view = call.view().await?;
     call.run_reader(view, move |view| {
         let result = group_failures(view, &query);
@@ -32,8 +32,7 @@ pub async fn failures(
     .await
 }
 
-fn parse_query(call: &ApiRequest, params: FailuresQuery) -> Result<FailureQuery, ApiError> {
-    let times: Times<'_> = &call.time_parser();
+fn parse_query(call: &ApiRequest, params: FailuresQuery, times: Times<'_>) -> Result<FailureQuery, ApiError> {
     let within = time_range(&params, times)?;
     let FailuresQuery { retrying, archived, queue, group, name, tenant, index, words, filter, .. } = params;
     let selector =
