@@ -69,7 +69,7 @@ const TABLE: &[Case] = &[
     case("raftq submit -q hold ls", 0, 1, ""),
     // Text that is not UTF-8.
     case("raftq submit -q hold -- cat $'caf\\xe9'", 2, 0, "expected UTF-8"),
-    case("env BAD=$'\\xe9' raftq submit -q hold --env-inherit -- true", 0, 1, "skipped the variable BAD"),
+    case("env BAD=$'\\xe9' raftq submit -q hold --env-inherit -- true", 2, 0, "the variable BAD"),
     // Backups.
     case("raftq cluster backup --out b && raftq cluster verify <(cat b)", 0, 0, ""),
     case("raftq cluster backup --out - | raftq cluster verify -", 0, 0, "verify"),

@@ -45,10 +45,30 @@ fn submit_changed_script_warns_about_the_waiting_job() {
     }
 
     // An explicit time keeps the test independent of the file system's clock resolution.
-    bash_ok(&cluster, r"printf '#SBATCH --gres=gpu:1\ntrue\n' > job.sh && touch -d '1 minute' job.sh");
+    bash_ok(&cluster, r"printf 'false\n' > job.sh && touch -d '1 minute' job.sh");
     let stderr = bash(&cluster, "raftq submit -q idle job.sh").stderr;
     assert!(stderr.contains("has changed since job 2"), "{stderr}");
-    assert!(stderr.contains("(--gres)"), "{stderr}");
+}
+
+#[test]
+fn submit_script_with_sbatch_options_fails_outside_shell_text() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, r"printf '#!/bin/sh\n#SBATCH --array=1-3\ntrue\n' > job.sh");
+    for command in ["submit", "schedule create night --every 1d"] {
+        let output = bash(&cluster, &format!("raftq {command} -- job.sh"));
+        assert!(output.code == 2 && output.stderr.contains("(--array)"), "{}", output.stderr);
+    }
+    assert_eq!(bash_ok(&cluster, "raftq submit --shell 'sh job.sh'"), "1\n");
+}
+
+#[test]
+fn mistake_signal_or_policy_for_another_command_changes_nothing() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -q idle -- true");
+    for (command, hint) in [("signal 1 TERM", "cancel --kill 1"), ("policy --on-failure-run finish", "shell command")] {
+        let output = bash(&cluster, &format!("raftq {command}"));
+        assert!(output.code == 2 && output.stderr.contains(hint), "{}", output.stderr);
+    }
 }
 
 #[test]

@@ -74,7 +74,7 @@ def test_strict_command_fails_only_for_mistake_and_changes_nothing(node, run, na
         (f"{submit} --table - -g {name} --key id --prune", "submit", 2, "the table is empty"),
         (f"{submit} --table -", "submit", 0, "the table is empty"),
         (f"{submit} --expire 1m --delay 1h", "submit", 2, "invalid --expire"),
-        ("--strict policy --on-failure-run finish", "admin", 2, "takes a shell command"),
+        ("policy --on-failure-run finish", "admin", 2, "takes a shell command"),
         ("resume 4", "operate", 0, "raftq unhold 4"),
         (f"--strict pause {name} --for 1s", "operate", 0, ""),
         (f"queue set {name} --fair", "operate", 4, "admin"),

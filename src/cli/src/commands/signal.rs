@@ -95,6 +95,7 @@ async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> Cli
 }
 
 async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> CliResult {
+    check_not_a_command(context, id).await?;
     let name = &request.name;
     let key = request.key.as_deref().unwrap_or_default();
     let response: Decoded<JobAnswer> = context.request(SendSignal(JobId(id))).body(&request).send_as().await?;
@@ -121,6 +122,17 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
         warn_if_unexpected(context, id, status).await;
     }
     Ok(ExitKind::Ok)
+}
+
+/// Rejects `raftq signal 17 TERM`, which would be stored and never read. The signal itself reports an unreadable job.
+async fn check_not_a_command(context: &CliContext, id: u64) -> Result<(), CliError> {
+    let Ok(job) = context.read_job(id, &[Field::Status, Field::Ops]).await else { return Ok(()) };
+    if job.status.is_final() || !job.ops.iter().all(|op| is_command(&op.kind)) {
+        return Ok(());
+    }
+    Err(CliError::usage(format!(
+        "job {id} runs a command, which cannot receive this signal; to stop it, use `raftq cancel --kill {id}`"
+    )))
 }
 
 fn describe_delivery(name: &str, id: u64, state: Option<&MaybeKnown<JobState>>) -> String {
@@ -166,17 +178,13 @@ fn parse_value(value: &str) -> Result<Box<RawValue>, String> {
 /// Warns if the signal is probably a mistake, because the job stores any signal. `status` is the job's status after the
 /// signal. Ignores read errors, because the signal has been sent.
 async fn warn_if_unexpected(context: &CliContext, id: u64, status: Status) {
-    let Ok(job) = context.read_job(id, &[Field::Kind, Field::WaitReasons]).await else { return };
+    let Ok(job) = context.read_job(id, &[Field::WaitReasons]).await else { return };
     let awaited = job.wait_reasons.iter().filter_map(|reason| match &reason.cause {
         WaitCause::Signal { signal, .. } => Some(signal.as_str()),
         _ => None,
     });
     let awaited = awaited.collect::<Vec<_>>().join(" or ");
-    if is_command(&job.kind) {
-        context.output.note(&format!(
-            "job {id} runs a command, which cannot receive this signal; to stop it, use `raftq cancel --kill {id}`"
-        ));
-    } else if status == Status::Blocked && !awaited.is_empty() {
+    if status == Status::Blocked && !awaited.is_empty() {
         // A signal that ends a wait also resumes the job.
         context.output.note(&format!("job {id} is waiting for signal {awaited}, and stores this signal for later"));
     }

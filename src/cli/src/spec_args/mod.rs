@@ -3,6 +3,7 @@
 pub mod conflict_args;
 pub mod cwd;
 mod job_args;
+mod mistakes;
 mod patch;
 pub mod placeholders;
 pub mod resolve_program;
@@ -97,6 +98,7 @@ impl SpecArgs {
 
     fn into_shared_spec(self) -> Result<Spec, CliError> {
         self.job.check_deadline()?;
+        self.job.check_mistakes()?;
 
         let (work, directory) = self.build_work()?;
         let unique = if self.unique_command { Some(command_key(&work, directory.as_deref())) } else { self.unique };
@@ -131,9 +133,7 @@ impl SpecArgs {
 
     /// Hints for the user, which are printed next to the job's ID.
     pub fn warnings(&self) -> Vec<String> {
-        let left_out = if self.env_inherit { inherited_environment().1 } else { Vec::new() };
-        let left_out = left_out.into_iter().map(|name| format!("skipped the variable {name}, which is not UTF-8"));
-        self.job.warnings().into_iter().chain(left_out).collect()
+        self.job.warnings()
     }
 
     /// Returns the references to check after submission.
@@ -182,7 +182,7 @@ impl SpecArgs {
         }
 
         let directory = resolve_working_dir(self.cwd())?;
-        let environment = self.env_inherit.then(|| inherited_environment().0);
+        let environment = self.env_inherit.then(inherited_environment).transpose()?;
         Ok((Spec { environment, ..job.command_spec(Some(directory.path)) }, Some(directory.resolved)))
     }
 }
@@ -190,19 +190,9 @@ impl SpecArgs {
 impl JobArgs {
     /// Returns hints about flags that are valid, but probably do not mean what the user expects.
     pub fn warnings(&self) -> Vec<String> {
-        let cwd = self.cwd.as_deref();
         let has_retries = self.retries.is_some_and(|retries| retries > 0);
-        let hints = [
-            warnings::program_hint(&self.command, cwd),
-            warnings::percent_hint(self.command.iter().chain(&self.shell)),
-            warnings::body_hint(self.body.as_deref()),
-            fixed(self.time.as_ref()).filter(|_| self.time_limit.is_none()).and_then(TimeEstimate::slurm_warning),
-            (self.max_fails.is_some() && has_retries).then(|| MAX_FAILS_WARNING.to_owned()),
-        ];
-
-        let mut hints: Vec<String> = hints.into_iter().flatten().collect();
-        hints.extend(self.script().iter().flat_map(Script::warnings));
-        hints
+        let late_stop = (self.max_fails.is_some() && has_retries).then(|| MAX_FAILS_WARNING.to_owned());
+        warnings::program_hint(&self.command, self.cwd.as_deref()).into_iter().chain(late_stop).collect()
     }
 
     /// Returns the local script that the command runs.

@@ -1,7 +1,7 @@
 //! Resolves the program to run. `job.sh` refers to the local script, even if the script is not in `PATH` and is not
 //! executable.
 //!
-//! Batch systems accept any script in this way. `#SBATCH` lines remain plain shell comments.
+//! Batch systems accept any script in this way.
 
 use std::{fs::File, io::Read, os::unix::fs::PermissionsExt, path::Path};
 

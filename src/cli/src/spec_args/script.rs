@@ -1,4 +1,4 @@
-//! Warns about a local script that behaves differently here than under `sbatch`.
+//! Checks a local script, which may have been written for `sbatch`.
 //!
 //! raftq stores the path of a script instead of a copy, so that a user can fix the script and retry the job. A script
 //! that is rewritten for each submission therefore changes the jobs that are still waiting.
@@ -13,13 +13,13 @@ use std::{
 use raftq_api::{Field, JobRecord, JobStatus, OpRecord, endpoints::JobListQuery};
 use serde_json::json;
 
+use super::placeholders::SHELLS;
 use crate::context::CliContext;
 
 /// The number of bytes to search for `#SBATCH` lines.
 const HEAD_BYTES: u64 = 64 << 10;
-/// Programs that take a script as an argument, without version suffixes.
-const INTERPRETERS: [&str; 12] =
-    ["sh", "bash", "dash", "zsh", "ksh", "env", "python", "perl", "ruby", "node", "julia", "Rscript"];
+/// Programs other than shells that take a script as an argument, without version suffixes.
+const INTERPRETERS: [&str; 6] = ["python", "perl", "ruby", "node", "julia", "Rscript"];
 
 #[derive(Clone, Debug)]
 pub struct Script {
@@ -28,6 +28,7 @@ pub struct Script {
     path: PathBuf,
     head: String,
     modified_at: u64,
+    is_run_by_shell: bool,
 }
 
 impl Script {
@@ -35,9 +36,14 @@ impl Script {
     pub fn find(argv: &[String], directory: &str) -> Option<Self> {
         let (program, arguments) = argv.split_first()?;
         let name = program.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
-        if INTERPRETERS.contains(&name) {
-            // An option or the program that `env` runs can precede the script.
-            return arguments.iter().take(2).find_map(|argument| Self::read(argument, directory));
+        if name == "env" {
+            return Self::find(arguments, directory);
+        }
+
+        let is_run_by_shell = SHELLS.contains(&name);
+        if is_run_by_shell || INTERPRETERS.contains(&name) {
+            let operand = arguments.iter().find(|argument| !argument.starts_with('-'))?;
+            return Some(Self { is_run_by_shell, ..Self::read(operand, directory)? });
         }
         program.contains('/').then(|| Self::read(program, directory))?
     }
@@ -49,25 +55,25 @@ impl Script {
         File::open(&path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
         let modified_at = u64::try_from(metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
         let head = (!head.contains(&0)).then(|| String::from_utf8_lossy(&head).into_owned())?;
-        Some(Self { argument: argument.to_owned(), path, head, modified_at })
+        Some(Self { argument: argument.to_owned(), path, is_run_by_shell: !head.starts_with("#!"), head, modified_at })
     }
 
-    /// Returns the warnings about the script's content.
-    pub fn warnings(&self) -> Vec<String> {
+    /// Rejects a script that would not run as it is written.
+    pub fn check(&self) -> Result<(), String> {
         let name = &self.argument;
+        if self.is_run_by_shell && self.head.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) {
+            return Err(format!("{name} has Windows line endings, which a shell misreads; convert it with dos2unix"));
+        }
+
         let options = sbatch_options(&self.head);
-        let mut warnings = Vec::new();
-        if !options.is_empty() {
-            let options = options.join(", ");
-            warnings.push(format!(
-                "raftq ignores the #SBATCH options in {name} ({options}); pass the equivalent flags to `raftq submit`"
-            ));
+        if options.is_empty() {
+            return Ok(());
         }
-        let is_shell_script = self.path.extension().is_none_or(|extension| extension == "sh");
-        if is_shell_script && self.head.contains("\r\n") {
-            warnings.push(format!("{name} has Windows line endings, which a shell misreads; convert it with dos2unix"));
-        }
-        warnings
+        Err(format!(
+            "raftq does not apply the #SBATCH options in {name} ({}); pass the equivalent flags, and either write \
+             ##SBATCH or run the script through --shell",
+            options.join(", ")
+        ))
     }
 
     /// Warns if a job older than `id` was submitted before the script's last change and is still waiting. Examines one
@@ -105,9 +111,11 @@ impl Script {
     }
 }
 
-/// Returns the names of the options in `#SBATCH` lines, without duplicates.
+/// Returns the names of the options in `#SBATCH` lines, without duplicates. Like `sbatch`, stops at the first command,
+/// which may itself write a script for Slurm.
 fn sbatch_options(script: &str) -> Vec<&str> {
-    let directives = script.lines().filter_map(|line| line.strip_prefix("#SBATCH"));
+    let header = script.lines().take_while(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
+    let directives = header.filter_map(|line| line.strip_prefix("#SBATCH"));
     let words = directives.flat_map(|line| line.split_whitespace().take_while(|word| !word.starts_with('#')));
     let mut options = Vec::new();
     for option in words.filter(|word| word.starts_with('-')).filter_map(|word| word.split('=').next()) {
@@ -127,6 +135,7 @@ mod tests {
         let script =
             "#!/bin/sh\n#SBATCH --array=1-3 -J x # not -this\n##SBATCH --off\n#SBATCH --gres=gpu:1 -J y\nls -l\n";
         assert_eq!(sbatch_options(script), ["--array", "-J", "--gres"]);
+        assert_eq!(sbatch_options("sbatch <<END\n#SBATCH --mem=4G\nEND\n"), [""; 0]);
     }
 
     #[test]
@@ -137,11 +146,11 @@ mod tests {
             let argv: Vec<String> = line.split(' ').map(str::to_owned).collect();
             Script::find(&argv, directory.path().to_str().unwrap())
         };
-        for line in ["./job.sh", "/bin/bash -e ./job.sh", "/usr/bin/env bash job.sh", "python3.12 job.sh"] {
-            let warnings = find(line).expect(line).warnings();
-            assert!(matches!(&*warnings, [warning] if warning.contains("dos2unix")), "{line}: {warnings:?}");
+        for line in ["./job.sh", "/bin/bash -e ./job.sh", "/usr/bin/env bash job.sh"] {
+            assert!(find(line).expect(line).check().is_err_and(|error| error.contains("dos2unix")), "{line}");
         }
-        assert!(find("cat job.sh").is_none());
+        assert_eq!(find("python3.12 job.sh").unwrap().check(), Ok(()));
+        assert!(["cat job.sh", "env sbatch job.sh", "sh remote.sh job.sh"].iter().all(|line| find(line).is_none()));
         assert!(find("sh missing.sh").is_none());
     }
 }

@@ -38,7 +38,7 @@ fn every_job_kind_builds_a_spec() {
     check("--kind resize --body hello", r#"{"kind":"resize","body":"hello"}"#);
     check("--text @hello", r#"{"body":"@hello"}"#);
     check("--text --wait", r#"{"body":"--wait"}"#);
-    check("--body -", r#"{"body":"-"}"#);
+    check("--text -", r#"{"body":"-"}"#);
 }
 
 #[test]
@@ -120,11 +120,27 @@ fn resource_and_batch_flags_reach_the_spec() {
 }
 
 #[test]
-fn slurm_time_without_limit_warns() {
-    for (line, warns) in [("--time 1:00:00", true), ("--time 1h", false), ("--time 1:00:00 --time-limit 2h", false)] {
-        let words = ["submit", "--shell", "true"].into_iter().chain(line.split(' '));
-        let warnings = TestCli::parse_from(words).spec.warnings();
-        assert_eq!(warnings.iter().any(|warning| warning.contains("--time-limit")), warns, "{line}");
+fn flags_that_would_be_misread_are_rejected() {
+    let error = |line: &str| {
+        let flags = TestCli::parse_from(crate::tests::words(&format!("submit {line}"))).spec;
+        flags.into_spec().err().map(|failure| failure.to_string())
+    };
+    for (line, part) in [
+        ("--time 1:00:00 -- true", "--time-limit"),
+        ("--body -", "--body @-"),
+        (r"-- date -u '+\%F'", "only cron"),
+        (r#"--shell 'tar cf $(date +"day-\%F").tar .'"#, "only cron"),
+    ] {
+        assert!(error(line).is_some_and(|error| error.contains(part)), "{line}");
+    }
+    for line in [
+        "--time 1h -- true",
+        "--time 1:00:00 --time-limit 2h -- true",
+        r#"--shell 'echo "$(date -d "+1 day" +\%F)" "50\%"'"#,
+        r"-- sh -c 'date +\%F'",
+        r#"-- psql -c 'select date from t where a like "\%x"'"#,
+    ] {
+        assert_eq!(error(line), None, "{line}");
     }
 }
 

@@ -16,7 +16,7 @@ use crate::{
 pub struct TimeEstimate {
     duration: Duration,
     /// Whether the user wrote `H:MM:SS`. In Slurm, this flag with this syntax sets a limit.
-    is_slurm_syntax: bool,
+    pub is_slurm_syntax: bool,
 }
 
 impl TimeEstimate {
@@ -29,13 +29,6 @@ impl TimeEstimate {
 
     pub fn whole_seconds(self) -> u64 {
         self.duration.as_secs_f64().ceil() as u64
-    }
-
-    pub fn slurm_warning(self) -> Option<String> {
-        let time = units::format_duration(self.duration);
-        self.is_slurm_syntax.then(|| {
-            format!("unlike in Slurm, --time is only an estimate and sets no limit; to stop the job after {time}, use --time-limit")
-        })
     }
 }
 
@@ -128,19 +121,20 @@ pub fn with_short_rate(limit: &str) -> String {
 /// Variables that describe this shell and mean nothing to another process.
 const SHELL_VARIABLES: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
 
-/// Returns this process's environment without raftq's own variables, and the names of variables that a job cannot carry
-/// because they are not UTF-8.
-#[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
-pub fn inherited_environment() -> (BTreeMap<String, String>, Vec<String>) {
+/// Returns this process's environment without raftq's own variables.
+pub fn inherited_environment() -> Result<BTreeMap<String, String>, CliError> {
     let mut exported = BTreeMap::new();
-    let mut left_out = Vec::new();
     for (name, value) in std::env::vars_os() {
-        match (name.into_string(), value.into_string()) {
-            (Ok(name), _) if name.starts_with("RAFTQ_") || SHELL_VARIABLES.contains(&&*name) => {}
-            (Ok(name), Ok(value)) => drop(exported.insert(name, value)),
-            (Ok(name), Err(_)) => left_out.push(name),
-            (Err(name), _) => left_out.push(format!("{name:?}")),
+        let shown = name.to_string_lossy();
+        if shown.starts_with("RAFTQ_") || SHELL_VARIABLES.contains(&&*shown) {
+            continue;
         }
+        let (Some(name), Some(value)) = (name.to_str(), value.to_str()) else {
+            return Err(CliError::usage(format!(
+                "cannot inherit the variable {shown}: it is not UTF-8; unset it, or pass the others with -e"
+            )));
+        };
+        exported.insert(name.to_owned(), value.to_owned());
     }
-    (exported, left_out)
+    Ok(exported)
 }

@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    io::{self, IsTerminal},
     path::Path,
 };
 
@@ -59,13 +58,6 @@ pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
 
     let (name, _) = program.split_once('=')?;
     Some(format!("`{program}` is treated as the name of a program; to set a variable, use -e {name}=... before `--`"))
-}
-
-/// Warns about a format such as `date '+\%F'`, from which only cron removes the backslash.
-pub fn percent_hint<'a>(words: impl Iterator<Item = &'a String>) -> Option<String> {
-    let mut formats = words.flat_map(|word| word.split("\\%").skip(1));
-    let hint = "unlike cron, raftq does not remove the backslash from `\\%`; write `%` instead";
-    formats.any(|rest| rest.starts_with(|char: char| char.is_ascii_alphabetic())).then(|| hint.to_owned())
 }
 
 /// Reconstructs the intended line by restoring the quotes that the shell removed.
@@ -222,14 +214,6 @@ fn settled_group_warning(group: &str, accept: FinalStatuses) -> String {
     // A group's name can contain a colon, so a misspelled status becomes part of the name.
     let hint = if group.contains(':') { "; to require an outcome, use success, error or canceled" } else { "" };
     format!("group `{group}` has no unfinished job, so the new job does not wait for it{hint}")
-}
-
-/// A hint about `--body -`, which is the text `-` and not standard input. Programs that read a list line by line rely
-/// on that.
-pub fn body_hint(body: Option<&str>) -> Option<String> {
-    let is_meant_for_people = crate::output::is_human_requested() || io::stderr().is_terminal();
-    (body == Some("-") && is_meant_for_people)
-        .then(|| "the body is the text `-`; to read standard input, use --body @-".to_owned())
 }
 
 #[cfg(test)]

@@ -69,10 +69,10 @@ fn parse_duration_or_never(text: &str) -> Result<OptionalDuration, String> {
 
 pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
     if let Some(word) = args.on_failure.as_deref().filter(|word| OnFailureArg::from_str(word, false).is_ok()) {
-        context.warn_or_fail(CliError::usage(format!(
+        return Err(CliError::usage(format!(
             "the policy takes a shell command, so every failure would run `{word}`; to choose what becomes of a failed \
              job, use `raftq submit --on-failure {word}`"
-        )))?;
+        )));
     }
 
     let change = args.into_request();

@@ -1,0 +1,34 @@
+//! Rejects flags with which a job would run, but not as its author meant.
+
+use std::sync::LazyLock;
+
+use raftq_api::spec::exec_args::format_command_line;
+use regex::Regex;
+
+use super::{JobArgs, row_requests::fixed};
+use crate::error::CliError;
+
+/// A quoted format of `date` with cron's escape. Outside quotes, the shell removes the backslash, and other programs
+/// give `\%` a meaning.
+static CRON_ESCAPE: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r#"\bdate\s[^|;&)\n]*?(\+['"]|['"]\+)[^'"]*\\%"#).expect("the expression is valid"));
+
+impl JobArgs {
+    pub(super) fn check_mistakes(&self) -> Result<(), CliError> {
+        let line = self.shell.clone().unwrap_or_else(|| format_command_line(self.command.iter().map(String::as_str)));
+        if line.contains("\\%") && CRON_ESCAPE.is_match(&line) {
+            return Err(CliError::usage(
+                r"`date` would print the backslash of `\%`, which only cron removes; write `%`, or to keep the backslash, use --shell with '+\''%F'",
+            ));
+        }
+        if self.body.as_deref() == Some("-") {
+            return Err(CliError::usage("invalid --body: for standard input, use --body @-; for the text, --text -"));
+        }
+        if self.time_limit.is_none() && fixed(self.time.as_ref()).is_some_and(|time| time.is_slurm_syntax) {
+            return Err(CliError::usage(
+                "unlike in Slurm, --time sets no limit; add --time-limit, or write an estimate with units, as in 1h30m",
+            ));
+        }
+        self.script().map_or(Ok(()), |script| script.check().map_err(CliError::usage))
+    }
+}
