@@ -248,6 +248,21 @@ fn disconnect_releases_reserved_jobs() {
 }
 
 #[test]
+fn peek_after_another_client_quits_finds_its_job() {
+    let server = Server::start();
+    let mut next = server.connect();
+    assert_eq!(next.request("put 0 0 3600 1\r\nx"), "INSERTED 1");
+
+    for _ in 0..20 {
+        let mut leaving = server.connect();
+        assert_eq!(leaving.request("reserve"), "RESERVED 1 1\r\nx");
+        leaving.send(b"quit\r\n");
+        assert_eq!(leaving.receive(), None);
+        assert_eq!(next.request("peek-ready"), "FOUND 1 1\r\nx");
+    }
+}
+
+#[test]
 fn reservation_sends_deadline_soon_and_then_expires() {
     let server = Server::start();
     let mut holder = server.connect();

@@ -28,9 +28,10 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(bridge: Arc<BridgeState>, 
     if let Some(Err(error)) = ended {
         tracing::debug!(%error, session = session.number, "connection failed");
     }
+    let released = bridge.release_all(session.number);
     // Close the connection before the client's jobs become available to other clients.
     drop(wire);
-    bridge.release_all(session.number).await;
+    released.await;
 }
 
 async fn serve_commands<S: AsyncRead + AsyncWrite + Unpin>(
@@ -103,6 +104,7 @@ async fn reserve<S: AsyncRead + AsyncWrite + Unpin>(
     session: &mut Session,
     timeout_s: Option<u32>,
 ) -> CommandResult {
+    session.bridge.wait_for_releases().await;
     let (mut waiting, _in_line) = session.reserve(timeout_s);
     let end = tokio::select! {
         end = waiting.wait() => end,

@@ -75,6 +75,7 @@ impl Session {
     /// Executes a command. `put`, `reserve` and `reserve-with-timeout` have separate methods.
     pub async fn execute(&mut self, command: Command) -> CommandResult {
         self.bridge.cluster.wait_until_ready().await;
+        self.bridge.wait_for_releases().await;
         match command {
             Command::Delete(id) => self.delete(id).await,
             Command::Release { id, priority, delay_s } => self.release(id, priority, delay_s).await,

@@ -11,7 +11,10 @@ use std::{
 use raftq_api::{JobStatus, WorkerRef};
 use raftq_client::Client;
 use raftq_common::os::abort_on_panic::abort_on_panic;
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 
 use super::{
     local_users::LocalUserCheck,
@@ -53,9 +56,11 @@ pub struct BridgeState {
     /// Whether new jobs are rejected.
     pub is_draining: AtomicBool,
     pub local_users: LocalUserCheck,
-    // Both locks are held only briefly, and never across an await.
+    // The locks are held only briefly, and never across an await.
     reservations: Arc<Mutex<Reservations>>,
     tubes: Mutex<Tubes>,
+    /// Closes when the latest release of a session's jobs has ended. Lease calls are sent in order.
+    last_release: Mutex<watch::Receiver<()>>,
 }
 
 /// Counters for this process since startup.
@@ -99,6 +104,7 @@ impl BridgeState {
             is_draining: AtomicBool::new(false),
             reservations,
             tubes: Mutex::default(),
+            last_release: Mutex::new(watch::channel(()).1),
         });
         tokio::spawn(abort_on_panic(PANIC_MESSAGE, renew_long_leases(Arc::clone(&bridge))));
         bridge
@@ -126,8 +132,9 @@ impl BridgeState {
         }
     }
 
-    /// Releases all of a session's jobs, which become ready immediately.
-    pub async fn release_all(&self, session: SessionId) {
+    /// Releases all of a session's jobs, which become ready immediately. [`Self::wait_for_releases`] waits for the
+    /// returned future, also before it is first polled.
+    pub fn release_all(&self, session: SessionId) -> impl Future<Output = ()> {
         let abandoned = {
             let mut reservations = self.reservations();
             let abandoned = reservations.remove_all(session);
@@ -137,8 +144,22 @@ impl BridgeState {
             abandoned
         };
 
-        let releases = abandoned.iter().map(|job| self.cluster.call_lease(calls::abandon(job.id, job.lease)));
-        futures::future::join_all(releases).await;
+        let (in_progress, ended) = watch::channel(());
+        if !abandoned.is_empty() {
+            *self.last_release.lock().expect("no holder of this lock panics") = ended;
+        }
+
+        async move {
+            let releases = abandoned.iter().map(|job| self.cluster.call_lease(calls::abandon(job.id, job.lease)));
+            futures::future::join_all(releases).await;
+            drop(in_progress);
+        }
+    }
+
+    /// Waits until the jobs of closed connections are ready, because beanstalkd releases them before its next command.
+    pub async fn wait_for_releases(&self) {
+        let mut ended = self.last_release.lock().expect("no holder of this lock panics").clone();
+        _ = ended.changed().await;
     }
 
     pub fn increment_gauge(self: &Arc<Self>, gauge: fn(&Counters) -> &Gauge) -> GaugeGuard {
