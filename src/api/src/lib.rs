@@ -179,4 +179,6 @@ pub use spec::legacy_key::legacy_inherited;
 pub use spec::redact::{hidden, hide_values};
 pub use spec::resources::{Amount, NamedResources, ResourceAmounts, to_amounts, to_requests};
 pub use spec::run_as::run_as;
+#[doc(hidden)]
+pub use spec::to_model::check_path_name;
 pub use spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil};

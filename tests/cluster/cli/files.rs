@@ -61,6 +61,7 @@ const TABLE: &[Case] = &[
     case("HOME=$PWD raftq submit -q hold --cwd=~/ -- true && raftq list --json | grep -q '~'", 1, 1, ""),
     // Values that start like a flag.
     case("raftq submit -q hold --shell '-x; true' --comment '- a list' --reason -", 0, 1, ""),
+    case("raftq submit -q hold -g .. -- true", 2, 0, "a URL cannot contain"),
     // Arguments that were intended for a shell.
     case("raftq submit -q hold -- 'ls -l'", 0, 1, "--shell 'ls -l'"),
     case("raftq submit -q hold -- cd /tmp", 0, 1, "--cwd"),

@@ -73,6 +73,7 @@ impl Spec {
         if self.environment.is_some() {
             return Err(Refusal::invalid("environment", "can be set only in a submission or a schedule"));
         }
+        self.groups.iter().try_for_each(|group| check_path_name("groups", group))?;
         let (on_conflict, unique_until_start) = self.conflict_options()?;
 
         let (mut ops, time_limits_ms) = self.take_ops()?.into_model()?;
@@ -241,6 +242,14 @@ pub(crate) fn parse_timestamp(at: u64) -> WallMs {
 }
 
 /// Rejects a delay that looks like a timestamp. The range starts in 2001, and is above any allowed delay.
+/// Rejects the names that browsers and many HTTP libraries remove from a URL's path, even if they are escaped.
+pub fn check_path_name(field: &str, name: &str) -> Result<(), Refusal> {
+    match name {
+        "." | ".." => Err(Refusal::invalid(field, format!("a URL cannot contain the name `{name}`; choose another"))),
+        _ => Ok(()),
+    }
+}
+
 fn check_delay(delay_ms: u64) -> Result<(), Refusal> {
     let is_moment = (1_000_000_000_000..10_000_000_000_000).contains(&delay_ms);
     let message = "expected a duration, not a timestamp; use run_at_ms for a timestamp";

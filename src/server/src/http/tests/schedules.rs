@@ -181,6 +181,7 @@ async fn invalid_schedule_is_rejected_by_field() {
         response.assert_invalid(field);
         response.assert_contains(message);
     }
+    cluster.put(0, "/v1/schedules/%2E%2E", r#"{"every_ms": 5000, "spec": {"sleep": 1}}"#).await.assert_invalid("name");
     cluster.end().await;
 }
 

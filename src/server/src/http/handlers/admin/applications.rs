@@ -56,7 +56,7 @@ fn check_schedule((name, request): (Arc<str>, ScheduleRequest)) -> Result<(Arc<s
         let field = if request.if_absent { "if_absent" } else { "unless_deployed" };
         Err(Refusal::invalid(field, "a deploy does not accept this option"))
     } else {
-        check_definition(request)
+        check_definition(&name, request)
     };
     let definition = checked.map_err(|refusal| refusal.within(&format!("schedules.{name}")).short())?;
     Ok((name, definition))

@@ -85,7 +85,7 @@ pub async fn put(
 ) -> JsonResult<ScheduleView> {
     let if_absent = request.if_absent;
     let unless_deployed = request.unless_deployed;
-    let definition = Box::new(with_environment(&call, check_definition(request)?).await?);
+    let definition = Box::new(with_environment(&call, check_definition(&name, request)?).await?);
 
     let change = if unless_deployed {
         ScheduleChange::PutUnlessDeployed { name: name.as_str().into(), definition, if_absent }
@@ -96,7 +96,8 @@ pub async fn put(
 }
 
 /// Converts a request, and checks its timing against the calendar.
-pub(super) fn check_definition(request: ScheduleRequest) -> Result<ScheduleDefinition, Refusal> {
+pub(super) fn check_definition(name: &str, request: ScheduleRequest) -> Result<ScheduleDefinition, Refusal> {
+    raftq_api::check_path_name("name", name)?;
     let mut checked = request.into_queue()?;
     if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
         *expression = definition::to_stored_form(expression)?.into();
