@@ -1,6 +1,8 @@
 //! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
-use raftq_api::{Field, JobRecord, PoolView, WaitCause, endpoints::ShowPool, near};
+use raftq_api::{
+    Field, JobRecord, PoolView, WaitCause, endpoints::ShowPool, near, spec::exec_args::format_command_line,
+};
 
 use crate::context::CliContext;
 
@@ -29,7 +31,7 @@ fn unserved_warning(queue: &str, job: &JobRecord, pool: &PoolView) -> Option<Str
     let served: Vec<&str> = pool.queues.iter().map(|name| &**name).collect();
     let then = match near(queue, &served) {
         Some(meant) => format!("did you mean {meant}?"),
-        None => format!("start one with `raftq worker --queue {queue}`"),
+        None => format!("start one with `raftq worker --queue {}`", format_command_line([queue])),
     };
     Some(format!("no worker serves queue `{queue}`: {then}"))
 }
@@ -48,6 +50,7 @@ mod tests {
         );
         let other = unserved_warning("warehouse", &unserved, &pool).unwrap();
         assert!(other.ends_with("`raftq worker --queue warehouse`"), "{other}");
+        assert!(unserved_warning("x$(date)", &unserved, &pool).unwrap().ends_with("--queue 'x$(date)'`"));
         assert_eq!(unserved_warning("mail", &JobRecord::default(), &pool), None);
     }
 }

@@ -6,6 +6,7 @@ use futures::TryStreamExt;
 use raftq_api::{
     CancelRequest, RevokeRequest, TokenView,
     endpoints::{ListSchedules, PauseSchedule, RevokeToken, ShowAuth},
+    spec::exec_args::format_command_line,
 };
 use serde_json::{Map, json};
 
@@ -41,7 +42,8 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     let tokens = fetch_tokens(context).await?;
     if let Some(name) = args.ids.iter().find(|id| is_user_name(&tokens, id)) {
         context.output.note(&format!(
-            "{name} is a user; pass a token's ID from `raftq token list`, or remove the user with `--user {name}`"
+            "{name} is a user; pass a token's ID from `raftq token list`, or remove the user with `--user {}`",
+            format_command_line([name.as_str()])
         ));
     }
 
@@ -119,7 +121,8 @@ async fn note_active_schedules(context: &CliContext, user: &str) -> Result<(), C
     if !active.is_empty() {
         let names = active.join(", ");
         context.output.note(&format!(
-            "these schedules of {user} stay active: {names}; to stop them too: raftq token revoke --user {user}"
+            "these schedules of {user} stay active: {names}; to stop them too: raftq token revoke --user {}",
+            format_command_line([user])
         ));
     }
     Ok(())

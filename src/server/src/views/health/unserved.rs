@@ -3,7 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{HealthLevel, HealthProblemView, function_name, is_python_kind, near};
+use raftq_api::{
+    HealthLevel, HealthProblemView, function_name, is_python_kind, near, spec::exec_args::format_command_line,
+};
 use raftq_core::{State, query::wait_reasons::WaitReason};
 use raftq_types::{
     ids::WallMs,
@@ -115,7 +117,7 @@ fn hint(state: &State, job: &Job, is_visible: &impl Fn(&str) -> bool) -> String 
 
     let advice = if is_command(kind) || kind == KIND_SLEEP {
         served.extend(state.pool().queues.iter().map(|name| &**name));
-        format!("Start a worker: `raftq worker --queue {queue}`.")
+        format!("Start a worker: `raftq worker --queue {}`.", format_command_line([queue]))
     } else if is_python_kind(kind) {
         "Start a worker for the module of its functions: `raftq-python worker MODULE`.".to_owned()
     } else {

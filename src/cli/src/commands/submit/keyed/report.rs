@@ -2,7 +2,10 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use raftq_api::endpoints::{ExistingJob, KeyKind, ReplaceReason, RowAction};
+use raftq_api::{
+    endpoints::{ExistingJob, KeyKind, ReplaceReason, RowAction},
+    spec::exec_args::format_command_line,
+};
 
 use super::{KeyedPlan, Purpose};
 use crate::{
@@ -188,7 +191,9 @@ impl KeyedPlan {
         for (group, ids) in self.former_members().iter().filter(|(group, _)| !regrouped.contains_key(*group)) {
             let count = pluralize(ids.len() as u64, "job");
             let remedy = match self.list.kind {
-                KeyKind::Table => format!("to empty it, run `raftq group new-batch {group}`"),
+                KeyKind::Table => {
+                    format!("to empty it, run `raftq group new-batch {}`", format_command_line([&**group]))
+                }
                 _ => hint.clone(),
             };
             notes.push(format!(

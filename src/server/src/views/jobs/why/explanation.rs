@@ -153,7 +153,10 @@ fn describe_stop_request(job: &Job) -> Vec<String> {
         StopRequest::Recall if lease.cancel_after => "the job is canceled once its worker returns it",
         StopRequest::Recall => "the job is put on hold once its worker returns it",
     };
-    let eviction = format!("if the worker is dead, evict it with `raftq worker evict {}`", lease.holder.worker);
+    let eviction = format!(
+        "if the worker is dead, evict it with `raftq worker evict {}`",
+        format_command_line([&*lease.holder.worker])
+    );
     [state.to_owned()].into_iter().chain(lease.holder.leader_term.is_none().then_some(eviction)).collect()
 }
 
