@@ -200,6 +200,22 @@ def test_output_is_complete(client: raftq.Client) -> None:
     assert "".join(job.follow()) == text
 
 
+def test_output_with_gap_raises_unless_partial(client: raftq.Client, queue: str) -> None:
+    job = client.submit(queue=queue, kind="x")
+    lease = client.request("POST", "/v1/claim", {"worker": {"id": "w"}, "queues": [queue], "start": True})["jobs"][0]["lease"]
+    stored = "... omitting 5000 bytes ...\n" + "y\n" * 2048
+    client.request(
+        "POST", "/v1/leases", {"items": [{"job": job.id, "lease": lease, "do": "finish", "outcome": "success", "stdout": stored}]}
+    )
+
+    for read in (job.output, job.output_bytes, lambda: list(job.follow())):
+        with pytest.raises(raftq.OutputIncomplete, match=r"stdout of job \d+ .* lacks 5000 bytes at offset 0.*partial=True"):
+            read()
+
+    assert job.output(partial=True)["stdout"] == stored
+    assert "".join(job.follow(partial=True)) == stored
+
+
 def test_follow_streams_output_across_attempts(client: raftq.Client, tmp_path: pathlib.Path) -> None:
     line = 'echo "attempt $RAFTQ_ATTEMPT"; until [ -e gate ]; do sleep 0.02; done; echo more; [ $RAFTQ_ATTEMPT = 2 ]'
     job = client.submit(shell=line, cwd=str(tmp_path), retries=1, backoff={"base_ms": 1, "cap_ms": 1})

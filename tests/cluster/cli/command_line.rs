@@ -211,17 +211,30 @@ fn unknown_group_or_queue_prints_warning() {
 }
 
 #[test]
-fn follow_truncated_output_prints_hint() {
+fn read_whole_stream_with_gap_fails_and_names_the_way_out() {
     let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).set_shell_prelude("export RAFTQ_OUTPUT_STREAM_MB=2");
     cluster.start_all();
     cluster.settle();
 
-    let output = raftq(&cluster, &["submit", "--follow", "--shell", "head -c 30000000 /dev/zero | tr '\\0' x"]);
+    let followed = raftq(&cluster, &["submit", "--follow", "seq", "3000000"]);
+    assert_eq!(followed.code, 1, "{}", followed.stderr);
+    assert!(followed.stdout.contains("... omitting "), "{}", followed.stdout.len());
+    assert_says(&followed, "with --stdout FILE");
 
-    assert_eq!(output.code, 0, "{}", output.stdout.len());
-    assert!(output.stdout.contains("... omitting "), "{}", output.stdout.len());
-    assert_says(&output, "with --stdout FILE");
+    assert_eq!(raftq(&cluster, &["submit", "--wait", "true"]).code, 0);
+    for command in ["logs 1", "logs 1 --grep ^1$", "logs 1 2", "logs -f 1 2", "show 1 --output"] {
+        let output = raftq(&cluster, &command.split(' ').collect::<Vec<_>>());
+        assert_eq!(output.code, 1, "{command}: {}", output.stderr);
+        assert_says(&output, "the stdout of job 1 is incomplete");
+    }
+
+    for (flags, expected) in
+        [("--head 1", "1\n"), ("--tail 1", "3000000\n"), ("-f --tail 1", "3000000\n"), ("--stderr", "")]
+    {
+        let output = raftq(&cluster, &["logs", "1"].into_iter().chain(flags.split(' ')).collect::<Vec<_>>());
+        assert_eq!((output.code, output.stdout.as_str()), (0, expected), "{flags}: {}", output.stderr);
+    }
 }
 
 #[test]

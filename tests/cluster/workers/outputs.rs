@@ -60,7 +60,7 @@ fn logs_with_missing_output_reports_unreachable_member() {
     for command in [&["logs", "1"][..], &["watch", "1"]] {
         let (code, printed) = Process::stderr(&cluster, command);
         let expected = format!("part of the output of job 1 is missing: node {} may have it", holder.id);
-        assert_eq!(code, Some(0), "{command:?}: {printed}");
+        assert_eq!(code, Some(1), "{command:?}: {printed}");
         assert!(printed.contains(&expected), "{command:?}: {printed}");
     }
 

@@ -8,12 +8,14 @@ from typing import Any, NamedTuple
 
 from ._wire.http11 import Response
 from ._wire.request import Request, get_raw
-from .errors import ApiError, Invalid, NotFound
+from .errors import ApiError, Invalid, NotFound, OutputIncomplete
 from .job import SETTLED
 
 CHUNK_SIZE = 1 << 20
 #: How long to wait before polling again when a command has produced no new output.
 POLL_INTERVAL_S = 0.2
+#: How many polls a worker has to fill a gap in a running command's output.
+GAP_POLLS = 50
 
 
 class Chunk(NamedTuple):
@@ -64,12 +66,15 @@ def is_complete(fields: dict[str, Any], name: str) -> bool:
 class OutputReader:
     """Reassembles one output stream. The client sends `call()` and passes the result to `consume`."""
 
-    def __init__(self, job_id: int, name: str, of: tuple[int, int] | None = None, first: int = CHUNK_SIZE) -> None:
+    def __init__(
+        self, job_id: int, name: str, of: tuple[int, int] | None = None, first: int = CHUNK_SIZE, *, partial: bool
+    ) -> None:
         if name not in ("stdout", "stderr"):
             raise ValueError(f"invalid stream {name!r}: expected stdout or stderr")
         self._job_id = job_id
         self._name = name
         self._of = of
+        self._partial = partial
         self._start = 0
         # The size of the next range to request.
         self._size = first
@@ -80,11 +85,19 @@ class OutputReader:
     def on_error(self, error: ApiError) -> Chunk:
         return empty_chunk(error, self._start)
 
+    def gap_before(self, chunk: Chunk) -> int:
+        return chunk.begins - self._start
+
     def consume(self, chunk: Chunk) -> bytes:
-        """Returns the next bytes, with a marker line in place of any bytes that are no longer stored."""
-        missing = chunk.begins - self._start
+        """Returns the next bytes. Only a partial reader accepts a gap, and returns a marker line in its place."""
+        missing = self.gap_before(chunk)
         mark = b""
         if missing > 0:
+            if not self._partial:
+                raise OutputIncomplete(
+                    f"the {self._name} of job {self._job_id} is incomplete: it lacks {missing} bytes at offset {self._start}, "
+                    "which no reachable node stores; to read the rest, pass partial=True"
+                )
             line_break = b"\n" if self._start else b""
             mark = b"%s... omitting %d bytes ...\n" % (line_break, missing)
 
@@ -111,11 +124,13 @@ class OutputFollower:
     the lease is unchanged.
     """
 
-    def __init__(self, job_id: int, name: str, fields: dict[str, Any]) -> None:
+    def __init__(self, job_id: int, name: str, fields: dict[str, Any], *, partial: bool) -> None:
         """`fields` contains the job's current state."""
         self._job_id = job_id
         self._name = name
-        self._reader = OutputReader(job_id, name)
+        self._partial = partial
+        self._gap_polls = 0
+        self._reader = OutputReader(job_id, name, partial=partial)
         #: Whether the client should pause before the next request.
         self.pauses = False
         self._fields = fields
@@ -150,6 +165,10 @@ class OutputFollower:
             return self._restart()
         if lease != old_lease:
             return self._restart()
+        if chunk.total is None and self._reader.gap_before(chunk) > 0 and self._gap_polls < GAP_POLLS:
+            self._gap_polls += 1
+            self.pauses = True
+            return []
 
         *lines, self._partial_line = (self._partial_line + self._decoder.decode(self._reader.consume(chunk))).split("\n")
         complete_lines = [f"{line}\n" for line in lines]
@@ -171,7 +190,8 @@ class OutputFollower:
         rest = self._partial_line + self._decoder.decode(b"", final=True)
         self._decoder.reset()
         self._partial_line = ""
-        self._reader = OutputReader(self._job_id, self._name, first=1)
+        self._reader = OutputReader(self._job_id, self._name, first=1, partial=self._partial)
+        self._gap_polls = 0
         return [rest] if rest else []
 
 

@@ -38,7 +38,7 @@ from ._transport.tls import Path
 from ._waiting import SharedWaiter
 from ._wire.http11 import Response, ResponseParser
 from ._wire.request import Request
-from .errors import ApiError, BadAnswer, Error, NotFound
+from .errors import ApiError, BadAnswer, Error
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
 from .group import JobArray, array_specs
@@ -543,20 +543,24 @@ class Job(JobFields):
                 for event in events:
                     yield event
 
-    async def output(self) -> dict[str, Any]:
-        """Returns the command's output so far, in the fields `stdout` and `stderr`."""
+    async def output(self, *, partial: bool = False) -> dict[str, Any]:
+        """Returns the command's output so far, in the fields `stdout` and `stderr`.
+
+        Raises `OutputIncomplete` if a stream has a gap. With `partial`, a marker line takes the place of the gap.
+        """
         fields = await self._client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
-            # The job's head and tail of the output can outlast the full output.
-            with suppress(NotFound):
-                if not is_complete(fields, name):
-                    data = await self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])
-                    fields[name] = data.decode(errors="replace")
+            if not is_complete(fields, name):
+                # An interrupted run has no number.
+                data = await self.output_bytes(name, op=fields["op"], attempt=fields["attempt"] or None, partial=partial)
+                fields[name] = data.decode(errors="replace")
         return fields
 
-    async def output_bytes(self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None) -> bytes:
-        """Returns `stdout` or `stderr` as bytes. Use `op` and `attempt` to select an earlier attempt."""
-        reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt))
+    async def output_bytes(
+        self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None, partial: bool = False
+    ) -> bytes:
+        """Like `output`, but returns `stdout` or `stderr` as bytes. Use `op` and `attempt` to select an earlier attempt."""
+        reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt), partial=partial)
         data = bytearray()
         while True:
             chunk = await self._fetch_chunk(reader)
@@ -565,9 +569,9 @@ class Job(JobFields):
             if not new or reader.is_over(chunk):
                 return bytes(data)
 
-    async def follow(self, name: str = "stdout") -> AsyncIterator[str]:
-        """Yields lines of `stdout` or `stderr` as they are written, until the job finishes or is buried."""
-        follower = OutputFollower(self.id, name, (await self.refresh()).fields)
+    async def follow(self, name: str = "stdout", *, partial: bool = False) -> AsyncIterator[str]:
+        """Like `output`, but yields the lines of one stream as they are written, until the job finishes or is buried."""
+        follower = OutputFollower(self.id, name, (await self.refresh()).fields, partial=partial)
         while not follower.is_over:
             chunk = await self._fetch_chunk(follower)
             for line in follower.lines(chunk, (await self.refresh()).fields if follower.needs_fields(chunk) else None):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
-from contextlib import contextmanager, nullcontext, suppress
+from contextlib import contextmanager, nullcontext
 from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
@@ -26,7 +26,7 @@ from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
-from .errors import ApiError, Error, NotFound
+from .errors import ApiError, Error
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
 from .functions.application import Application, QueueSettings
@@ -544,20 +544,24 @@ class Job(JobFields):
             else:
                 yield from events
 
-    def output(self) -> dict[str, Any]:
-        """Returns the command's output so far, in the fields `stdout` and `stderr`."""
+    def output(self, *, partial: bool = False) -> dict[str, Any]:
+        """Returns the command's output so far, in the fields `stdout` and `stderr`.
+
+        Raises `OutputIncomplete` if a stream has a gap. With `partial`, a marker line takes the place of the gap.
+        """
         fields = self.client.call(endpoints.output(self.id))
         for name in ("stdout", "stderr"):
-            # The job's head and tail of the output can outlast the full output.
-            with suppress(NotFound):
-                if not is_complete(fields, name):
-                    data = self.output_bytes(name, op=fields["op"], attempt=fields["attempt"])
-                    fields[name] = data.decode(errors="replace")
+            if not is_complete(fields, name):
+                # An interrupted run has no number.
+                data = self.output_bytes(name, op=fields["op"], attempt=fields["attempt"] or None, partial=partial)
+                fields[name] = data.decode(errors="replace")
         return fields
 
-    def output_bytes(self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None) -> bytes:
-        """Returns `stdout` or `stderr` as bytes. Use `op` and `attempt` to select an earlier attempt."""
-        reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt))
+    def output_bytes(
+        self, name: str = "stdout", *, op: int | None = None, attempt: int | None = None, partial: bool = False
+    ) -> bytes:
+        """Like `output`, but returns `stdout` or `stderr` as bytes. Use `op` and `attempt` to select an earlier attempt."""
+        reader = OutputReader(self.id, name, None if attempt is None else (op or 0, attempt), partial=partial)
         data = bytearray()
         while True:
             chunk = self._fetch_chunk(reader)
@@ -566,9 +570,9 @@ class Job(JobFields):
             if not new or reader.is_over(chunk):
                 return bytes(data)
 
-    def follow(self, name: str = "stdout") -> Iterator[str]:
-        """Yields lines of `stdout` or `stderr` as they are written, until the job finishes or is buried."""
-        follower = OutputFollower(self.id, name, self.refresh().fields)
+    def follow(self, name: str = "stdout", *, partial: bool = False) -> Iterator[str]:
+        """Like `output`, but yields the lines of one stream as they are written, until the job finishes or is buried."""
+        follower = OutputFollower(self.id, name, self.refresh().fields, partial=partial)
         while not follower.is_over:
             chunk = self._fetch_chunk(follower)
             yield from follower.lines(chunk, self.refresh().fields if follower.needs_fields(chunk) else None)

@@ -310,6 +310,10 @@ class StepCanceled(StepFailed):
     """The workflow was canceled before this step had an outcome. Compensate, and then raise the error again."""
 
 
+class OutputIncomplete(Error):
+    """A part of a command's output is not stored on any reachable node. Pass `partial=True` to read the rest."""
+
+
 class ResultDiscarded(Error):
     """The job succeeded, but the worker could not encode its result."""
 

@@ -201,7 +201,7 @@ def _describe_failure(job: raftq.Job) -> str:
         failure = raftq.JobFailed(job.id, job.refresh().fields)
         if failure.reason:
             lines.append(f"Reason: {failure.reason} {failure.error}".strip())
-        if stderr := job.output()["stderr"].splitlines()[-STDERR_LINES:]:
+        if stderr := failure.stderr.splitlines()[-STDERR_LINES:]:
             lines += ["End of standard error:", *(f"    {line}" for line in stderr)]
     return "\n".join([*lines, f"For the whole output, run `raftq logs {job.id}`."])
 

@@ -2,8 +2,8 @@
 //!
 //! Log lines are replicated and have serial numbers. For live output, the leader returns only the tail and the total
 //! length in bytes. This module counts the printed bytes and reads anything before the tail from the nodes' output
-//! files (`requests::output_reader`). If no node has those bytes, it prints how many are missing. Log lines that a
-//! command writes to its output arrive both ways and are printed only as log lines (`printer.rs`).
+//! files (`requests::output_reader`). If no node has those bytes, it prints how many are missing, and fails. Log
+//! lines that a command writes to its output arrive both ways and are printed only as log lines (`printer.rs`).
 //!
 //! Attempts are identified by lease, because the next attempt reuses the number of an interrupted attempt.
 
@@ -12,16 +12,17 @@ use std::{
     time::Duration,
 };
 
+use anyhow::anyhow;
 use raftq_api::{
     AttemptRecord, JobId, LogDoc, Written,
     endpoints::{OutputQuery, OutputResponse, ShowOutput},
 };
 use raftq_types::error_code::ErrorCode;
 
-use super::{OutputFilter, printer::AttemptPrinter};
+use super::{OutputFilter, gaps, printer::AttemptPrinter};
 use crate::{
     context::CliContext,
-    error::{CliError, CliResult},
+    error::{CliError, CliResult, ExitKind},
     parse::units,
     requests::{
         decoded::Decoded,
@@ -47,19 +48,31 @@ const LOG_LINES_MAX: usize = 1_000;
 
 /// Like `follow`, but for a selection of the output. Log lines are printed only if everything is selected.
 pub async fn follow_filtered(context: &CliContext, mut id: u64, selection: &OutputFilter) -> CliResult {
+    let mut lacks_output = false;
     loop {
-        let job = follow_until_settled(context, id, selection).await?;
+        let mut follower = OutputFollower::new(selection);
+        let job = follow_until_settled(context, id, &mut follower).await?;
+        lacks_output |= follower.report_gaps(context, id) && selection.tail.is_none();
+
         // Any successor continues the job's stream, because it answers the signals that the job left unread.
         let Some(successor) = waiting::next_to_print(context, &job).await? else {
-            return report_outcome(context, &job);
+            // A failed job's own exit code says more.
+            return match report_outcome(context, &job)? {
+                ExitKind::Ok if lacks_output => Err(anyhow!("cannot print all output of the job").into()),
+                exit => Ok(exit),
+            };
         };
         waiting::note_continuation(context, id, successor);
         id = successor.0;
     }
 }
 
-async fn follow_until_settled(context: &CliContext, id: u64, selection: &OutputFilter) -> Result<JobJson, CliError> {
-    let mut follower = OutputFollower::new(selection);
+async fn follow_until_settled(
+    context: &CliContext,
+    id: u64,
+    follower: &mut OutputFollower<'_>,
+) -> Result<JobJson, CliError> {
+    let selection = follower.selection;
     if let Some(lines) = selection.tail {
         follower.begin_with_last_lines(context, id, lines).await?;
     }
@@ -85,10 +98,7 @@ async fn follow_until_settled(context: &CliContext, id: u64, selection: &OutputF
         // A full page of log lines may be followed by more, even if the job has settled.
         let is_log_complete = response.log.len() < LOG_LINES_MAX;
         match response.job {
-            Some(job) if job.status.is_settled() && is_log_complete => {
-                follower.report_omissions(context);
-                return Ok(job);
-            }
+            Some(job) if job.status.is_settled() && is_log_complete => return Ok(job),
             job => blockers.warn(context, id, job.as_ref()).await?,
         }
 
@@ -135,7 +145,7 @@ struct OutputFollower<'a> {
 }
 
 /// How long to wait for a worker to fill a gap in a running command's output.
-const GAP_TIMEOUT: Duration = Duration::from_secs(2);
+const GAP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The output of one attempt.
 struct AttemptOutput(OutputResponse);
@@ -310,12 +320,12 @@ impl<'a> OutputFollower<'a> {
         Ok(())
     }
 
-    fn report_omissions(&self, context: &CliContext) {
-        for (flag, omitted) in ["stdout", "stderr"].into_iter().zip(self.omitted).filter(|(_, omitted)| *omitted > 0) {
-            context.output.note(&format!(
-                "{omitted} bytes of output are no longer available; to keep all output, submit the job with --{flag} FILE"
-            ));
+    /// Returns whether any stream has a gap.
+    fn report_gaps(&self, context: &CliContext, id: u64) -> bool {
+        for (name, omitted) in StreamName::BOTH.into_iter().zip(self.omitted).filter(|(_, omitted)| *omitted > 0) {
+            gaps::report(context, id, name, omitted);
         }
+        self.omitted != [0; 2]
     }
 }
 

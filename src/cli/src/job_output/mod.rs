@@ -5,6 +5,7 @@
 mod excerpt;
 mod filter;
 mod follow;
+mod gaps;
 mod job_log;
 mod print;
 mod printer;

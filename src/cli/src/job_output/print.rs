@@ -1,6 +1,9 @@
 //! Prints all or part of a job's output.
 
-use std::collections::{HashMap, VecDeque};
+use std::{
+    cell::Cell,
+    collections::{HashMap, VecDeque},
+};
 
 use futures::future::join_all;
 use raftq_api::{Field, endpoints::SelectPurpose};
@@ -10,7 +13,7 @@ use super::{
     excerpt,
     filter::{LineMatcher, OutputFilter},
     follow::follow_filtered,
-    job_log,
+    gaps, job_log,
 };
 use crate::{
     context::CliContext,
@@ -33,7 +36,8 @@ const READ_AHEAD_JOBS: usize = 32;
 /// out on a slow network.
 const READ_AHEAD_BYTES: u64 = 64 << 10;
 
-/// Prints the existing output of the selected jobs, up to `head` lines of each stream.
+/// Prints the existing output of the selected jobs, up to `head` lines of each stream. Fails if a stream that is read
+/// whole has a gap.
 pub async fn print_selection(
     context: &CliContext,
     jobs: &SelectorArgs,
@@ -60,7 +64,7 @@ pub async fn print_selection(
                 context.output.line(&format!("==> job {id}{} <==", qualifiers.get(&id).map_or("", String::as_str)))?;
             }
             match print(context, id, selection, head, ahead).await {
-                Ok(()) => {}
+                Ok(is_whole) => is_missing |= !is_whole,
                 Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
                     context.output.report_rejection("job", id, &failure.body());
                     is_missing = true;
@@ -96,7 +100,14 @@ pub async fn follow_selection(
 
 /// Waits for the jobs, and prints each job's output when the job finishes.
 pub async fn follow_many(context: &CliContext, ids: &[u64], selection: &OutputFilter) -> CliResult {
-    waiting::follow_jobs(context, ids, &|id| Box::pin(print(context, id, selection, None, ReadAhead::default()))).await
+    let has_gap = Cell::new(false);
+    let print_job = async |id| {
+        let is_whole = print(context, id, selection, None, ReadAhead::default()).await?;
+        has_gap.set(has_gap.get() || !is_whole);
+        Ok(())
+    };
+    let exit = waiting::follow_jobs(context, ids, &|id| Box::pin(print_job(id))).await?;
+    Ok(if has_gap.get() { ExitKind::Failed } else { exit })
 }
 
 /// The responses that were fetched before a job's turn to print. They cover a job with short output entirely. Errors
@@ -132,25 +143,35 @@ async fn read_ops(context: &CliContext, id: u64) -> Result<Box<JobJson>, CliErro
     context.between_polls().read_job(id, &[Field::Id, Field::Ops]).await.map(Box::new)
 }
 
+/// Returns false if a stream that was read whole has a gap.
 async fn print(
     context: &CliContext,
     id: u64,
     selection: &OutputFilter,
     head: Option<u64>,
     mut ahead: ReadAhead,
-) -> Result<(), CliError> {
+) -> Result<bool, CliError> {
     let mut stream = OutputStream { job: id, attempt_ref: selection.attempt(), name: StreamName::Stdout };
     let mut is_silent = false;
     let mut has_output = false;
     let mut absent = None;
+    let mut is_whole = true;
     for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
         stream.name = name;
         let first = ahead.chunks.pop_front().transpose()?;
-        let printed = print_stream(context, stream, first, selection, head, &mut absent).await?;
+        let mut missing = 0;
+        let printed = print_stream(context, stream, first, selection, head, &mut absent, &mut missing).await?;
+        if missing > 0 {
+            gaps::report(context, id, name, missing);
+            is_whole &= head.is_some() || selection.tail.is_some();
+        }
         let (attempt_ref, end) = match printed {
             StreamOutcome::Attempt(attempt_ref, end) => (attempt_ref, end),
-            StreamOutcome::NoAttempt => return Box::pin(print_without_attempt(context, id, selection, head)).await,
-            StreamOutcome::Done => return Ok(()),
+            StreamOutcome::NoAttempt => {
+                Box::pin(print_without_attempt(context, id, selection, head)).await?;
+                return Ok(is_whole);
+            }
+            StreamOutcome::Done => return Ok(is_whole),
         };
         // Read both streams from the same attempt, even if a new attempt starts in between.
         stream.attempt_ref = attempt_ref;
@@ -177,7 +198,7 @@ async fn print(
             Box::pin(print_job_log(context, &job, selection, head)).await?;
         }
     }
-    Ok(())
+    Ok(is_whole)
 }
 
 /// A suspension records no attempt, so a workflow can have a long log without one.
@@ -234,7 +255,8 @@ impl StreamOutcome {
     }
 }
 
-/// Sets `absent` to the members that may have missing output. `first` is the start of the stream, if it was read ahead.
+/// Adds the size of each gap to `missing`, and sets `absent` to the members that may have those bytes. `first` is the
+/// start of the stream, if it was read ahead.
 async fn print_stream(
     context: &CliContext,
     mut stream: OutputStream,
@@ -242,6 +264,7 @@ async fn print_stream(
     selection: &OutputFilter,
     head: Option<u64>,
     absent: &mut Option<String>,
+    missing: &mut u64,
 ) -> Result<StreamOutcome, CliError> {
     let mut sink = LineSink::new(context, stream.name, selection, head);
     stream.attempt_ref = first.as_ref().and_then(StreamChunk::attempt).unwrap_or(stream.attempt_ref);
@@ -277,7 +300,7 @@ async fn print_stream(
             StreamChunk::Bytes { attempt_ref: None, .. } => return Ok(StreamOutcome::NoAttempt),
             StreamChunk::Bytes { begins, bytes, total, attempt_ref, absent: members } => {
                 *absent = members.or(absent.take());
-                report_gap(&mut sink, selection, offset, begins)?;
+                *missing += mark_gap(&mut sink, selection, offset, begins)?;
                 sink.put(&bytes)?;
                 offset = begins + bytes.len() as u64;
                 attempt = attempt_ref;
@@ -292,25 +315,18 @@ async fn print_stream(
     }
 }
 
-/// Marks the bytes that are missing if a read at offset `requested` returned a chunk that starts at `received`.
-fn report_gap(
-    sink: &mut LineSink<'_>,
-    selection: &OutputFilter,
-    requested: u64,
-    received: u64,
-) -> Result<(), CliError> {
+/// Marks and counts the bytes that are missing if a read at offset `requested` returned a chunk that starts at
+/// `received`.
+fn mark_gap(sink: &mut LineSink<'_>, selection: &OutputFilter, requested: u64, received: u64) -> Result<u64, CliError> {
     // `--tail` omits the start of the stream anyway.
     if received <= requested || (requested == 0 && selection.tail.is_some()) {
-        return Ok(());
+        return Ok(0);
     }
 
     let missing = received - requested;
     let line_end = if requested == 0 { "" } else { "\n" };
     sink.put(format!("{line_end}... omitting {missing} bytes ...\n").as_bytes())?;
-    if selection.pattern.is_some() {
-        sink.context.output.note(&format!("{missing} bytes were not searched, because they are not stored"));
-    }
-    Ok(())
+    Ok(missing)
 }
 
 /// Prints the selected lines of a stream.
