@@ -28,7 +28,7 @@ const DEFAULT_LIMIT_GRACE: Duration = Duration::from_secs(30);
 /// On a read-only disk every deletion fails, so one eviction does not try them all.
 const FAILURES_MAX: usize = 16;
 
-/// Output that was deleted because of its age or to free space.
+/// Output that was deleted to free space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EvictionStats {
     pub runs: usize,
@@ -43,7 +43,7 @@ struct EvictionCursor {
 }
 
 impl OutputStore {
-    /// Evicts output that is too old, exceeds the size limit, or uses space that the queue needs. `now_ms` is the wall
+    /// Evicts output that exceeds the size limit, or uses space that the queue needs. `now_ms` is the wall
     /// clock. Continues after an error, and returns the first one.
     pub fn enforce_limits(&self, now_ms: u64) -> io::Result<()> {
         let limit = self.size_limit();
@@ -60,7 +60,7 @@ impl OutputStore {
             let age = Duration::from_millis(now_ms.saturating_sub(usage.written_ms));
             let is_short = deficit > 0 && self.measure_disk().is_some_and(|disk| disk.free < reserve_bytes(disk));
             let is_over_limit = self.disk_bytes() > limit && age >= grace;
-            if !is_short && !is_over_limit && age <= self.limits.age {
+            if !is_short && !is_over_limit {
                 break;
             }
 
@@ -124,13 +124,13 @@ impl OutputStore {
     }
 
     /// Whether a second copy of `attempt` fits if only output that is older than the copy is evicted.
-    pub fn has_space_for(&self, attempt: AttemptId, copy: DiskUsage, now_ms: u64) -> bool {
+    pub fn has_space_for(&self, attempt: AttemptId, copy: DiskUsage) -> bool {
         let bytes = copy.disk_bytes.max(copy.length);
         // Each piece requests slightly more than its length from `evict_for_write`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
 
         let already_stored = self.index().usage_of(attempt.job).get(&attempt.lease).map_or(0, |usage| usage.disk_bytes);
-        let mut free_bytes = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
+        let mut free_bytes = self.capacity().free_bytes.saturating_add(already_stored);
 
         let mut cursor = EvictionCursor::default();
         while free_bytes < needed {
@@ -145,7 +145,7 @@ impl OutputStore {
     }
 
     /// What this store can accept as second copies.
-    pub(super) fn capacity(&self, now_ms: u64) -> ReplicaCapacity {
+    pub(super) fn capacity(&self) -> ReplicaCapacity {
         if self.limits.stream_bytes == 0 {
             return ReplicaCapacity::default();
         }
@@ -154,11 +154,7 @@ impl OutputStore {
         let on_disk =
             self.measure_disk().map_or(u64::MAX, |disk| disk.free.saturating_sub(reserve_bytes(disk) / 8 * 9));
         let oldest_ms = self.index().oldest(None).map(|(_, usage)| usage.written_ms);
-        ReplicaCapacity {
-            free_bytes: below_limit.min(on_disk),
-            oldest_ms,
-            expired_ms: now_ms.saturating_sub(u64::try_from(self.limits.age.as_millis()).unwrap_or(u64::MAX)),
-        }
+        ReplicaCapacity { free_bytes: below_limit.min(on_disk), oldest_ms, expired_ms: 0 }
     }
 
     fn next_victim(&self, cursor: &EvictionCursor) -> Option<(AttemptId, DiskUsage)> {

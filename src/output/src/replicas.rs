@@ -58,7 +58,7 @@ pub struct ReplicaCapacity {
     pub free_bytes: u64,
     /// When the output that would be evicted next was written.
     pub oldest_ms: Option<u64>,
-    /// Output from before this time exceeds the age limit.
+    /// A member of 0.15.0 deletes output from before this time. Newer members send 0.
     pub expired_ms: u64,
 }
 
@@ -103,7 +103,7 @@ impl ReplicaCapacity {
 
 impl OutputStore {
     /// Lists and verifies the files of `attempts`. An unreadable attempt is reported as missing.
-    pub fn inventory(&self, attempts: &[AttemptId], now_ms: u64) -> Inventory {
+    pub fn inventory(&self, attempts: &[AttemptId]) -> Inventory {
         let started = Instant::now();
         let mut holdings = Vec::new();
         for &attempt in attempts {
@@ -112,7 +112,7 @@ impl OutputStore {
                 break;
             }
         }
-        Inventory { holdings, capacity: self.capacity(now_ms) }
+        Inventory { holdings, capacity: self.capacity() }
     }
 
     /// The number of closed attempts without a verified second copy.

@@ -38,13 +38,11 @@ pub struct OutputLimits {
     pub stream_bytes: u64,
     /// The limit for all output. `None` means a tenth of the disk, which running commands may exceed.
     pub all_bytes: Option<u64>,
-    /// How long output is retained after its last write.
-    pub age: Duration,
 }
 
 impl Default for OutputLimits {
     fn default() -> Self {
-        Self { stream_bytes: 64 << 20, all_bytes: None, age: Duration::from_secs(30 * 24 * 3600) }
+        Self { stream_bytes: 64 << 20, all_bytes: None }
     }
 }
 

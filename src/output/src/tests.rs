@@ -73,7 +73,7 @@ fn flip_byte(path: &Path, position: u64) {
 }
 
 fn holding(outputs: &OutputStore) -> AttemptInventory {
-    outputs.inventory(&[RUN], 0).holdings.remove(0)
+    outputs.inventory(&[RUN]).holdings.remove(0)
 }
 
 fn stored_jobs(outputs: &OutputStore) -> Vec<u64> {
@@ -299,8 +299,7 @@ fn put_at_the_limit_evicts_the_oldest_closed_run() {
 #[test]
 fn running_stream_with_nothing_to_evict_stops_at_the_limit() {
     let limit = 5 * SEGMENT;
-    let (_directory, outputs) =
-        outputs(OutputLimits { stream_bytes: 16 * SEGMENT, all_bytes: Some(limit), ..OutputLimits::default() });
+    let (_directory, outputs) = outputs(OutputLimits { stream_bytes: 16 * SEGMENT, all_bytes: Some(limit) });
     let chunk = noise(30_001);
     let rejected = (0..50_u64).find(|count| outputs.put(RUN, Stream::Stdout, count * 30_001, &chunk).is_err());
     assert!(rejected.is_some_and(|count| count > 10), "{rejected:?}");
@@ -308,15 +307,14 @@ fn running_stream_with_nothing_to_evict_stops_at_the_limit() {
 }
 
 #[test]
-fn enforce_limits_evicts_expired_runs_only() {
-    let limits = OutputLimits::default();
-    let (_directory, outputs) = outputs(limits);
-    for number in 1..=2 {
-        finish(&outputs, numbered(number), b"text");
-        outputs.set_written_time(numbered(number), number * 1000).unwrap();
-    }
-    outputs.enforce_limits(limits.age.as_millis() as u64 + 1500).unwrap();
-    assert_eq!(stored_jobs(&outputs), [2]);
+fn enforce_limits_with_enough_space_keeps_output_of_any_age() {
+    let (_directory, outputs) = outputs(OutputLimits::default());
+    finish(&outputs, numbered(1), b"text");
+    outputs.set_written_time(numbered(1), 1000).unwrap();
+
+    outputs.enforce_limits(u64::MAX).unwrap();
+
+    assert_eq!(stored_jobs(&outputs), [1]);
 }
 
 #[test]
@@ -394,7 +392,7 @@ fn capacity_for_copy_counts_only_older_output() {
         outputs.set_written_time(numbered(number), number * 1000).unwrap();
     }
     let has_space =
-        |length, written_ms| outputs.has_space_for(RUN, DiskUsage { disk_bytes: length, length, written_ms }, 0);
+        |length, written_ms| outputs.has_space_for(RUN, DiskUsage { disk_bytes: length, length, written_ms });
     assert_eq!([500, 1500].map(|written_ms| has_space(SEGMENT / 2, written_ms)), [false, true]);
     assert_eq!([1500, 2500, 5000].map(|written_ms| has_space(2 * SEGMENT + 50_000, written_ms)), [false, false, true]);
     assert!(!has_space(5 * SEGMENT, 5000), "it is larger than the store");

@@ -118,7 +118,6 @@ struct CommandArgs {
 
 /// Flags that override `[output]` in the file.
 #[derive(Debug, clap::Args)]
-#[allow(clippy::struct_field_names, reason = "each is the name of a flag")]
 struct OutputArgs {
     /// Maximum stored output per stream of a command, in MiB [default: 64]
     #[arg(help_heading = "Job output", long, value_name = "MB")]
@@ -126,9 +125,6 @@ struct OutputArgs {
     /// Maximum total output stored on this node, in MiB [default: 10% of the disk]
     #[arg(help_heading = "Job output", long, value_name = "MB")]
     output_node_mb: Option<u64>,
-    /// Number of days to retain output after a command finishes [default: 30]
-    #[arg(help_heading = "Job output", long, value_name = "N")]
-    output_days: Option<u32>,
 }
 
 /// Flags that override `[raft]` in the file.
@@ -200,7 +196,7 @@ impl From<CommandArgs> for RawCommands {
 
 impl From<OutputArgs> for config::RawOutput {
     fn from(args: OutputArgs) -> Self {
-        Self { stream_mb: args.output_stream_mb, node_mb: args.output_node_mb, days: args.output_days }
+        Self { stream_mb: args.output_stream_mb, node_mb: args.output_node_mb }
     }
 }
 

@@ -37,6 +37,7 @@ const REMOVED: &[(&str, Spelling, &str)] = &[
     ("queue", Flag("--forget"), "use `raftq queue reset QUEUE`"),
     ("worker", Flag("--forget"), "use `raftq worker evict ID`"),
     ("workers", Flag("--forget"), "use `raftq worker evict ID`"),
+    ("node", Flag("--output-days"), "output lasts as long as its job, so use `raftq policy --delete-after`"),
     ("stats", Flag("--forget"), "use --reset"),
     ("groups", Flag("--reset"), "use `raftq group reset NAME`"),
     ("groups", Flag("--new-batch"), "use `raftq group new-batch NAME`"),

@@ -25,6 +25,7 @@ const BREAKS: &[&str] = &[
     " --status is gone",
     " --forget is gone",
     " --batch is gone",
+    " --output-days is gone",
     "raftq policy --bury-impossible is gone",
     "raftq policy --on-failure is gone",
     "raftq groups --reset is gone",

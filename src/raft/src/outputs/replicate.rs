@@ -144,17 +144,15 @@ impl NodeCore {
     }
 
     pub(crate) async fn local_inventory(&self, runs: Vec<AttemptId>) -> Result<Inventory, PeerRejection> {
-        let now_ms = self.options.clock.wall_ms();
         let outputs = &self.options.outputs;
-        let inventory = outputs.run_blocking(IoClass::Background, move |store| Ok(store.inventory(&runs, now_ms)));
+        let inventory = outputs.run_blocking(IoClass::Background, move |store| Ok(store.inventory(&runs)));
         inventory.await.map_err(to_rejection)
     }
 
     pub(crate) async fn has_space_for_copy(&self, request: CopySpaceRequest) -> Result<bool, PeerRejection> {
         let CopySpaceRequest { run, usage } = request;
-        let now_ms = self.options.clock.wall_ms();
         let outputs = &self.options.outputs;
-        let has_space = outputs.run_blocking(IoClass::Read, move |store| Ok(store.has_space_for(run, usage, now_ms)));
+        let has_space = outputs.run_blocking(IoClass::Read, move |store| Ok(store.has_space_for(run, usage)));
         has_space.await.map_err(to_rejection)
     }
 

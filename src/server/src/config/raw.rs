@@ -4,7 +4,6 @@
 use std::{
     cell::RefCell,
     path::{Path, PathBuf},
-    time::Duration,
 };
 
 use raftq_common::encoding;
@@ -162,10 +161,6 @@ settings! {
         ///
         /// Type: MiB. Default: 10% of the disk.
         node_mb: u64 = "RAFTQ_OUTPUT_NODE_MB",
-        /// Retention period for output, measured from when the command finishes.
-        ///
-        /// Type: days. Default: 30.
-        days: u32 = "RAFTQ_OUTPUT_DAYS",
     }
 }
 
@@ -272,7 +267,6 @@ impl RawOutput {
         OutputLimits {
             stream_bytes: self.stream_mb.map_or(defaults.stream_bytes, bytes),
             all_bytes: self.node_mb.map(bytes),
-            age: self.days.map_or(defaults.age, |days| Duration::from_secs(u64::from(days) * 24 * 3600)),
         }
     }
 }
