@@ -160,7 +160,7 @@ pub enum Command {
                             raftq edit --group sweep --gpus 1\n  \
                             raftq edit 17 --if-version 4711 --set queue=slow")]
     Edit(modify::EditArgs),
-    /// Delete jobs permanently
+    /// Delete jobs permanently, including archived jobs
     #[command(
         aliases = ["rm", "remove"],
         after_help = "A deleted workflow runs no compensation, so the prompt and --dry-run count the workflows that \

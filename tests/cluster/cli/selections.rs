@@ -64,17 +64,32 @@ fn select_queue_reports_the_skipped_jobs_and_their_flag() {
     piped(&cluster, "archive 1");
 
     let archived = "skipped 1 archived job; to include them, add --archived";
-    for command in
-        ["delete --dry-run", "rerun --dry-run", "retry --state canceled --dry-run", "show", "list --format csv"]
-    {
+    for command in ["rerun --dry-run", "retry --state canceled --dry-run", "show"] {
         piped_with_note(&cluster, &format!("{command} -q q"), archived);
     }
-    piped_with_note(&cluster, "list --format csv", archived);
     piped_with_note(&cluster, "rerun -q q --dry-run", "skipped 1 unfinished job");
     piped_with_note(&cluster, "retry -q q --dry-run", "skipped 1 job that finished as failed or canceled");
 
     assert_eq!(piped_with_note(&cluster, "rerun -q q --archived --dry-run", "unfinished"), "matched\t2\n");
-    assert!(piped(&cluster, "delete -q q --archived").contains("changed\t3\n"));
+}
+
+#[test]
+fn export_and_delete_include_archived_jobs() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    for result in 1..=2 {
+        session.submit(&session.task(1));
+        session.succeed(&session.take(), json!(result));
+    }
+    piped(&cluster, "archive 1");
+
+    for flags in ["", "-q q", "--limit 5", "--sort id"] {
+        assert_eq!(piped(&cluster, &format!("list --format csv -o id {flags}")).lines().count(), 3, "{flags}");
+    }
+    assert_eq!(piped(&cluster, "results -q q").lines().count(), 2);
+
+    assert!(piped(&cluster, "delete -q q --filter 'archived = false' --dry-run").contains("would_change\t1\n"));
+    assert!(piped(&cluster, "delete -q q").contains("changed\t2\n"));
 }
 
 #[test]

@@ -15,8 +15,8 @@ from chaos.harness.job_set import CONDITIONS, ERROR, FINISHED_CONDITIONS, FIRST_
 from chaos.harness.terminal import Terminal
 
 ANY_EXIT_CODE = tuple(range(10))
-#: These commands never reach archived jobs by selection, because they destroy jobs or show the default list.
-SPARING_ARCHIVE = ("raftq delete", "changeJobs delete", "raftq archive", "changeJobs archive", "raftq list")
+#: These commands reach archived jobs by selection only on request.
+SPARING_ARCHIVE = ("changeJobs delete", "raftq archive", "changeJobs archive", "raftq list")
 
 
 class Outcome(NamedTuple):

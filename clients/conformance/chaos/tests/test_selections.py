@@ -36,13 +36,11 @@ def test_retry_of_group_repeats_archived_failures_of_only_the_current_batch(term
     assert "skipped 2 archived jobs" in terminal.last_notes
 
 
-def test_delete_of_group_names_the_flag_for_its_archived_jobs(terminal):
+def test_delete_of_group_includes_its_archived_jobs(terminal):
     terminal.run("submit", "--group", terminal.name, "--wait", "--array", "1-3", "--", "true")
     terminal.run("archive", "--group", terminal.name, "--index", "1-2")
 
-    assert "matched\t1" in terminal.run("delete", "--group", terminal.name)
-    assert "skipped 2 archived jobs; to include them, add --archived" in terminal.last_notes
-    assert "matched\t2" in terminal.run("delete", "--group", terminal.name, "--archived")
+    assert "matched\t3" in terminal.run("delete", "--group", terminal.name)
 
 
 def test_rerun_with_deleted_input_runs_but_cannot_read_its_inputs(terminal):

@@ -2,9 +2,7 @@
 
 use raftq_api::{
     Field, JobId, JobState, JobStatus, MaybeKnown, ResultRecord,
-    endpoints::{
-        JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery, SelectPurpose,
-    },
+    endpoints::{JobListQuery, LeasedPageQuery, ListDependencies, ListGroupResults, ListInputs, PageQuery},
     json::big_numbers,
 };
 use raftq_types::error_code::ErrorCode;
@@ -23,7 +21,7 @@ use crate::{
         selector::{Members, SelectorArgs},
         units::IdRange,
     },
-    requests::{decoded::Decoded, job_json::JobJson, lookup, resolve_selector},
+    requests::{decoded::Decoded, job_json::JobJson, lookup},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
@@ -97,11 +95,6 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
 
     let source = Source::select(&args.select);
 
-    // A group's results include its archived members. For any other selection, this reports what the archive hides.
-    if matches!(source, Source::Selection(_)) && args.select.group.is_none() {
-        resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
-    }
-
     print(context, source, ResultFields { state: context.output.is_json(), params: args.params }).await
 }
 
@@ -163,7 +156,10 @@ impl Source {
     fn select(selection: &SelectorArgs) -> Self {
         match (&selection.group, selection.property_count()) {
             (Some(group), 1) => Self::Group(group.clone()),
-            _ => Self::Selection(Box::new(selection.with_members(Members::Batch).properties())),
+            _ => {
+                let selection = SelectorArgs { archived: true, ..selection.with_members(Members::Batch) };
+                Self::Selection(Box::new(selection.properties()))
+            }
         }
     }
 

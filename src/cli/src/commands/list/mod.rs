@@ -7,10 +7,7 @@ mod printer;
 mod sort;
 pub mod table;
 
-use raftq_api::{
-    ErrorBody, Field, JobRecord, JobStatus,
-    endpoints::{JobListQuery, SelectPurpose},
-};
+use raftq_api::{ErrorBody, Field, JobRecord, JobStatus, endpoints::JobListQuery};
 use raftq_client::ClientError;
 use tokio::time::Instant;
 
@@ -23,7 +20,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     parse::selector::{Members, SelectorArgs},
-    requests::{batches, lookup, pagination::PAGE_MAX, resolve_selector},
+    requests::{batches, lookup, pagination::PAGE_MAX},
 };
 
 /// Returns the text that `--help` prints below the flags.
@@ -58,8 +55,8 @@ pub struct ListArgs {
     /// [default: the standard columns]
     #[arg(help_heading = "Output", long = "output", short = 'o', value_name = "FIELDS", allow_hyphen_values = true)]
     fields: Option<String>,
-    /// Export a table with a header for spreadsheets. Parameters and the keys of JSON results become columns
-    /// [default: aligned columns on a terminal, and tab-separated lines in a pipe]
+    /// Export a table with a header for spreadsheets, including archived jobs. Parameters and the keys of JSON results
+    /// become columns [default: aligned columns on a terminal, and tab-separated lines in a pipe]
     #[arg(help_heading = "Output", long, value_name = "FORMAT", value_enum)]
     format: Option<ExportFormat>,
     /// With --group, include the jobs that a rerun or a corrected row has replaced. An export then also includes
@@ -123,10 +120,8 @@ pub async fn run(context: &CliContext, mut args: ListArgs) -> CliResult {
     lookup::check_selection(context, &args.select).await?;
     args.select = args.select.with_members(args.members());
 
-    // An export of a group includes its archived members. Any other complete export reports what the archive hides.
-    if args.format.is_some() && args.select.group.is_none() && args.select.ids.is_empty() && !args.limit.is_explicit {
-        resolve_selector::select_in_cluster(context, &args.select, SelectPurpose::Show).await?;
-    }
+    args.select.archived |= args.format.is_some();
+
     if let Some(group) = args.select.group.as_ref().filter(|_| args.format.is_some() && args.select.members.is_some()) {
         batches::warn_if_incomplete(context, group).await;
     }

@@ -70,8 +70,9 @@ pub async fn kill(context: &CliContext, args: CancelArgs) -> CliResult {
     cancel(context, CancelArgs { kill: !args.after_op, ..args }).await
 }
 
-pub async fn delete(context: &CliContext, args: DeleteArgs) -> CliResult {
+pub async fn delete(context: &CliContext, mut args: DeleteArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
+    args.select.selection.archived |= args.select.selection.is_by_property();
 
     apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --state canceled")).await
 }
