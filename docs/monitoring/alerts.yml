@@ -283,7 +283,10 @@ groups:
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqScheduleMissed
-        expr: time() - max by (schedule) (raftq_schedule_next_slot_seconds and on (instance) raftq_has_leader == 1) > 120
+        # A drain postpones all runs, and has its own rule.
+        expr: >-
+          time() - max by (schedule) (raftq_schedule_next_slot_seconds and on (instance) raftq_has_leader == 1) > 120
+          unless on () raftq_health_problems{code="closed"} > 0
         for: 1m
         labels: { severity: ticket }
         annotations:

@@ -71,7 +71,7 @@ pub enum SlotOutcome {
     Overlapped(JobId),
     /// The slot was too far in the past.
     Missed,
-    /// The submission was rejected, for example because the cluster is drained or full.
+    /// The submission was rejected, for example because the cluster is full.
     Refused(Refusal),
 }
 

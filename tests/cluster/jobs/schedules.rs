@@ -136,3 +136,28 @@ fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
     assert_eq!(claimed["jobs"][0]["job"]["scheduled_at"], schedule["last"]["slot_at"]);
     assert_eq!(claimed["jobs"][0]["schedule"], "report");
 }
+
+#[test]
+fn run_that_is_due_during_a_drain_counts_as_missed() {
+    const HOUR_MS: u64 = 3_600_000;
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_shell_prelude("export RAFTQ_TEST_CLOCK=1");
+    cluster.start_all();
+    cluster.settle();
+    let session = Session::new(&cluster, "q");
+    for missed in ["once", "skip"] {
+        let definition = json!({"every_ms": HOUR_MS, "missed": missed, "spec": session.task(1)});
+        session.put(&format!("/v1/schedules/{missed}"), &definition).ok();
+    }
+    let advance = |ms: u64| session.post("/v1/test/clock", &json!({ "advance_ms": ms })).ok();
+    let outcome = |name: &str| session.get(&format!("/v1/schedules/{name}")).ok()["last"]["outcome"].clone();
+
+    session.put("/v1/drain", &json!({"drained": true})).ok();
+    advance(HOUR_MS * 5 / 2);
+    assert_eq!([outcome("once"), outcome("skip")], [Value::Null, Value::Null]);
+
+    session.put("/v1/drain", &json!({"drained": false})).ok();
+    advance(1);
+    assert_eq!([outcome("once"), outcome("skip")], ["submitted", "missed"]);
+    assert_eq!(scheduled_times(&session, "once").len(), 1);
+}

@@ -245,6 +245,10 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
     if schedule.paused || (schedule.version, schedule.next) != (to.version, to.from) {
         return Ok(());
     }
+    // The leader proposes no slot during a drain, but the drain may have overtaken this one.
+    if to.slot.is_some() && context.state.drain.drained && context.state.rules().drains_postpone_runs {
+        return Ok(());
+    }
 
     let mut advanced = Schedule { next: to.to, ..schedule };
     if let Some(slot) = &to.slot {

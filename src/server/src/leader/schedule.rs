@@ -11,7 +11,7 @@ use std::{ops::Bound, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use raftq_common::clock::Clock;
-use raftq_core::Schedules;
+use raftq_core::{Schedules, State};
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, DueSlot, ScheduleAdvance, ScheduleChange, panic_record::BackgroundTask},
@@ -60,7 +60,7 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
 
         let now = WallMs(clock.wall_ms());
         let due_schedules = queue.with_state(|state, _| {
-            let mut due_schedules = state.schedules().due_for_advance(now, CHUNK);
+            let mut due_schedules = to_advance(state, now, CHUNK);
             due_schedules.extend(review.next_chunk(state.schedules(), now));
             due_schedules.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
             due_schedules
@@ -70,6 +70,13 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
     }
+}
+
+/// Returns up to `limit` schedules that need a step. A drain is like an outage: slots stay due until it ends, and then
+/// count as missed.
+pub(super) fn to_advance(state: &State, now: WallMs, limit: usize) -> Vec<(Arc<str>, Schedule)> {
+    let due_by = if state.drain().drained { WallMs(0) } else { now };
+    state.schedules().due_for_advance(due_by, limit)
 }
 
 /// Recomputes upcoming slots after a leader change or a jump of the wall clock. The previous leader might have computed

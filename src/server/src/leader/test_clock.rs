@@ -26,7 +26,10 @@ use raftq_types::{
 };
 use tokio::{sync::oneshot, time::sleep};
 
-use super::queue_handle::{ProposalOutcome, QueueHandle};
+use super::{
+    queue_handle::{ProposalOutcome, QueueHandle},
+    schedule,
+};
 
 /// The limit for all skips together, about 100 years. Stored times overflow long after that.
 const SKIPPED_MS_MAX: u64 = 10 * limits::DELAY_MS_MAX;
@@ -107,7 +110,7 @@ fn is_tick_due(state: &State) -> bool {
 }
 
 fn is_schedule_due(state: &State) -> bool {
-    let due = state.schedules().due_for_advance(state.position().clocks.wall, limits::SCHEDULES_MAX);
+    let due = schedule::to_advance(state, state.position().clocks.wall, limits::SCHEDULES_MAX);
     due.into_iter().any(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name)))
 }
 

@@ -112,7 +112,8 @@ impl Model {
         Ok(())
     }
 
-    /// Does nothing if the schedule is paused, or is no longer at the slot from which the step starts.
+    /// Does nothing if the schedule is paused, or is no longer at the slot from which the step starts. A slot
+    /// stays due during a drain.
     fn advance(&mut self, to: &ScheduleAdvance) -> Result<(), Refusal> {
         let schedule = self.schedules.get(&to.name).ok_or_else(|| unknown(&to.name))?.clone();
         if schedule.paused || schedule.version != to.version || schedule.next != to.from {
@@ -120,6 +121,7 @@ impl Model {
         }
         let taken = match &to.slot {
             None => None,
+            Some(_) if self.drained().is_some() => return Ok(()),
             Some(slot) if self.may_take(&schedule, slot, to.to) => Some(self.take(&to.name, &schedule, slot)),
             Some(_) => return Err(invalid("slot")),
         };

@@ -35,7 +35,7 @@ pub struct ScheduleArgs {
 enum ScheduleCommand {
     /// Create a schedule
     #[command(after_help = "Accepts the job flags of `raftq submit`, except for --run-at and --depends. --delay is \
-                            measured from the scheduled time. If the cluster is draining or full, the run is skipped, \
+                            measured from the scheduled time. If the cluster is full, the run is skipped, \
                             and `raftq schedule show` reports the cause.\n\n\
                             Examples:\n  \
                             raftq schedule create nightly --cron '30 2 * * *' --time-zone Europe/Berlin -- ./extract\n  \
