@@ -12,7 +12,7 @@ tests:
       - { series: 'raftq_last_backup_seconds{instance="a"}', values: "0+60x180" }
       - { series: 'raftq_has_leader{instance="b"}', values: "1x180" }
       - { series: 'raftq_term{instance="a"}', values: "7x180" }
-      - { series: 'raftq_member_lag{instance="a",member="2"}', values: "12x180" }
+      - { series: 'raftq_member_healthy{instance="a",member="2"}', values: "1x180" }
       - { series: 'raftq_member_reachable{instance="a",member="2"}', values: "1x180" }
       - { series: 'raftq_disk_free_bytes{instance="a"}', values: "80000000000x180" }
       - { series: 'raftq_disk_low_bytes{instance="a"}', values: "512000000x180" }
@@ -48,7 +48,7 @@ tests:
       - { series: 'raftq_has_leader{instance="d"}', values: "_x60 0 1x119" }
       - { series: 'raftq_term{instance="a"}', values: "7x180" }
       - { series: 'raftq_term{instance="d"}', values: "_x60 0 7x119" }
-      - { series: 'raftq_member_lag{instance="a",member="4"}', values: "_x60 900000x5 0x115" }
+      - { series: 'raftq_member_healthy{instance="a",member="4"}', values: "_x60 0x5 1x115" }
       - { series: 'raftq_member_reachable{instance="a",member="4"}', values: "_x60 0 1x119" }
       - { series: 'raftq_left_out_index{instance="a"}', values: "812x180" }
       - { series: 'raftq_left_out_index{instance="d"}', values: "_x60 0 812x119" }
@@ -86,7 +86,7 @@ tests:
       - { series: 'raftq_term{instance="b"}', values: "7x59 stale 7x20 8x100" }
       - { series: 'raftq_member_reachable{instance="a",member="2"}', values: "1x59 0 1x19 stale" }
       - { series: 'raftq_member_reachable{instance="b",member="1"}', values: "_x80 0 1x99" }
-      - { series: 'raftq_member_lag{instance="a",member="2"}', values: "0x59 200000 0x19 stale" }
+      - { series: 'raftq_member_healthy{instance="a",member="2"}', values: "1x59 0 1x19 stale" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="a",queue="etl"}', values: "20x79 stale 20x100" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="b",queue="etl"}', values: "20x59 stale 4000 20x119" }
       - { series: 'raftq_jobs{instance="a",status="buried"}', values: "2x79 stale 2x100" }
@@ -118,6 +118,7 @@ tests:
       - { series: 'raftq_has_leader{instance="c"}', values: "1x30 0x150" }
       - { series: 'raftq_member_reachable{instance="a",member="3"}', values: "1x30 0x59 stale" }
       - { series: 'raftq_member_reachable{instance="b",member="3"}', values: "_x89 0x90" }
+      - { series: 'raftq_member_healthy{instance="b",member="3"}', values: "_x89 0x90" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="a",queue="etl"}', values: "20x180" }
       - { series: 'raftq_queue_oldest_waiting_seconds{instance="c",queue="etl"}', values: "20x30 20+60x150" }
       - { series: 'raftq_jobs{instance="a",status="buried"}', values: "2x30 0x150" }
@@ -155,7 +156,8 @@ tests:
     input_series:
       - { series: 'raftq_term{instance="a"}', values: "7+1x60" }
       - { series: 'raftq_has_leader{instance="a"}', values: "1x60" }
-      - { series: 'raftq_member_lag{instance="a",member="2"}', values: "200000x60" }
+      - { series: 'raftq_member_healthy{instance="a",member="3"}', values: "0x60" }
+      - { series: 'raftq_member_reachable{instance="a",member="3"}', values: "1x60" }
       - { series: 'raftq_member_reachable{instance="a",member="2"}', values: "0x60" }
       - { series: 'raftq_output_lost_bytes_total{instance="a"}', values: "0+1000x60" }
       - { series: 'raftq_disk_free_bytes{instance="a"}', values: "600000000x60" }

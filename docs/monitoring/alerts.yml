@@ -71,12 +71,13 @@ groups:
           help: "operations/monitoring.md#what-to-watch"
 
       - alert: RaftqMemberBehind
-        expr: max by (member) (raftq_member_lag) > 100000
+        # The delay lets a new or restarted member catch up.
+        expr: max by (member) (raftq_member_healthy) == 0 unless max by (member) (raftq_member_reachable) == 0
         for: 10m
-        labels: { severity: ticket }
+        labels: { severity: page }
         annotations:
-          summary: Node {{ $labels.member }} lacks {{ $value | humanize }} entries. If another node is lost, the cluster waits for it.
-          help: "operations/monitoring.md#what-to-watch"
+          summary: Node {{ $labels.member }} responds, but does not store new entries. With three nodes, the next loss stops the cluster.
+          help: "operations/runbooks.md#one-machine-is-down"
 
       - alert: RaftqDiskFillsUp
         expr: raftq_disk_free_bytes < 2 * raftq_disk_low_bytes

@@ -31,6 +31,7 @@ use crate::{
         wall_clock::ClockConsensus,
     },
     log::store::LogStore,
+    maintenance::member_health::LogEnds,
     membership::{
         admin_tickets::AdminTickets, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers,
         stop_requests::StopRequests,
@@ -118,6 +119,7 @@ pub struct NodeCore {
     pub proposals: OnceLock<ProposalSender>,
     pub in_flight: EntryWindow,
     pub followers: Arc<FollowerLinks>,
+    pub log_ends: LogEnds,
     pub proposal_stats: ProposalStats,
     pub lease: LeaderLeaseClock,
     /// Read-locked while the pool relies on an extended [`crate::CommandPermit`].

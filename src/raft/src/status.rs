@@ -115,6 +115,8 @@ pub struct MemberStatus {
     pub voter: bool,
     /// Whether the member has responded recently. Only the leader knows this.
     pub reachable: Option<bool>,
+    /// Whether the member responds and stores entries. Only the leader knows this.
+    pub healthy: Option<bool>,
     /// The last entry that is known to be in the member's log. Only the leader knows this.
     pub applied: Option<u64>,
     pub lag: Option<u64>,

@@ -11,11 +11,11 @@ import { currentRoute } from "./routes.js";
 
 /**
  * Returns whether the problem stops or rejects work, which is the meaning of red in the UI. The server also rates an
- * unreachable member as critical if the cluster has no redundancy left, but jobs still run in that case.
+ * unhealthy member as critical if the cluster has no redundancy left, but jobs still run in that case.
  * @param {HealthProblem} problem
  */
 export function stopsWork(problem) {
-  return problem.level !== "warning" && problem.code !== "member_silent";
+  return problem.level !== "warning" && problem.code !== "member_silent" && problem.code !== "member_behind";
 }
 
 /** @param {HealthProblem} problem */

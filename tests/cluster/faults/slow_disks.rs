@@ -1,9 +1,9 @@
 //! One slow disk in a three-node cluster must not delay clients or cause an election, because the other two nodes form
-//! a majority.
+//! a majority. A hung disk must show in the status.
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Call, Cluster, Fault, Node, Session};
+use crate::harness::{Call, Cluster, Fault, Node, SETTLE, Session, eventually, metrics::metric};
 
 const WRITES: usize = 40;
 /// A leader transfers leadership if its disk stalls for longer than this. `outages.rs` tests that case.
@@ -59,4 +59,32 @@ fn blocked_sync_on_one_node_delays_no_response() {
             assert_eq!(term(&cluster, nodes[0]), before, "one sync of node {} took long", node.id);
         }
     }
+}
+
+#[test]
+fn member_with_hung_disk_is_unhealthy_until_it_stores_entries() {
+    let cluster = Cluster::with_faults();
+    let session = Session::new(&cluster, "q");
+    let leader = cluster.leader();
+    let [hung, other] = cluster.followers()[..] else { panic!("there are two followers") };
+    let await_health = |words: &str| {
+        let text = || cluster.client_of(leader).get("/v1/health").body["text"].as_str().map(str::to_owned);
+        eventually(words, SETTLE, || text().filter(|text| text.contains(words)));
+    };
+    let readiness = |node: &Node| cluster.client().once(&node.api, &Call::get("/readyz")).unwrap().status;
+
+    hung.fail(Fault::HungDisk);
+    session.submit(&session.task(1));
+    await_health("has not stored recent entries. If another member fails, the cluster stops.");
+    assert_eq!(metric(&cluster, leader, &format!("raftq_member_healthy{{member=\"{}\"}}", hung.id)), Some(0));
+    eventually("the hung node is not ready", SETTLE, || (readiness(hung) == 503).then_some(()));
+    eventually("the leader is ready", SETTLE, || (readiness(leader) == 200).then_some(()));
+
+    other.kill();
+    eventually("the leader is not ready", SETTLE, || (readiness(leader) == 503).then_some(()));
+
+    hung.clear_fault(Fault::HungDisk);
+    cluster.heal();
+    let is_healthy = || cluster.status(cluster.leader())["members"][hung.id as usize - 1]["healthy"] == true;
+    eventually("the member is healthy", SETTLE, || is_healthy().then_some(()));
 }

@@ -118,7 +118,10 @@ pub struct MemberView {
     #[cfg_attr(test, schemars(extend("enum" = ["voter", "learner"])))]
     pub role: String,
     pub reachable: Option<bool>,
-    /// The index of the last applied entry.
+    /// Whether the member responds to the leader, and has stored the entries that the leader had ten seconds ago.
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub healthy: Option<bool>,
+    /// The index of the last entry that the member has stored.
     pub applied: Option<u64>,
     /// How many log entries the member is behind the leader.
     pub lag: Option<u64>,

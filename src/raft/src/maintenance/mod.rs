@@ -5,6 +5,7 @@ pub mod compaction;
 mod compaction_space;
 pub mod consistency_check;
 pub mod data_dir_check;
+pub mod member_health;
 pub mod stall_check;
 pub mod status_report;
 
@@ -213,6 +214,11 @@ impl MaintenanceTask {
 
     async fn run_leader_checks(&mut self) {
         let term = self.core.own_leadership().map(|leader| leader.term);
+        let last_index = self.core.with_metrics(|metrics| metrics.last_log_index);
+        if let Some((term, last_index)) = term.zip(last_index) {
+            self.core.log_ends.record(term, last_index, Instant::now());
+        }
+
         if self.last_status.elapsed() >= STATUS_INTERVAL || self.status_term != term || self.is_disk_filling() {
             self.last_status = Instant::now();
             self.status_term = term;

@@ -124,12 +124,14 @@ impl NodeCore {
         }
     }
 
-    fn members(&self) -> Vec<MemberStatus> {
+    pub(super) fn members(&self) -> Vec<MemberStatus> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or(0);
         let responsive = self.recently_responsive();
+        let required = self.log_ends.required_index(metrics.current_term);
+        let durable = last.min(*self.log.watch_durable_index().borrow());
         let disks = self.disks.borrow().clone();
         let clocks = self.own_leadership().map(|_| self.wall_clock.borrow().member_skews_ms());
 
@@ -137,7 +139,7 @@ impl NodeCore {
             let is_self = id == self.options.id;
             // A new leader does not know yet which entries the other members have.
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.index());
-            let applied = if is_self && metrics.replication.is_some() { Some(last) } else { matched };
+            let applied = if is_self && metrics.replication.is_some() { Some(durable) } else { matched };
             let recent = responsive.as_ref().map(|responsive| responsive.contains(&id));
             MemberStatus {
                 id,
@@ -145,6 +147,7 @@ impl NodeCore {
                 peer: member.peer.clone(),
                 voter: voters.contains(&id),
                 reachable: if is_self { Some(true) } else { recent },
+                healthy: recent.map(|is_recent| is_recent && applied >= required),
                 applied,
                 lag: applied.map(|applied| last.saturating_sub(applied)),
                 disk: if is_self { Some(self.free_space()) } else { matched.and(disks.get(&id).copied()) },

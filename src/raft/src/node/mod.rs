@@ -253,6 +253,7 @@ impl Node {
             proposal_stats: handle::ProposalStats::default(),
             in_flight: EntryWindow::default(),
             followers,
+            log_ends: crate::maintenance::member_health::LogEnds::default(),
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
             opened_at: Instant::now(),
@@ -448,6 +449,11 @@ impl Node {
     /// This node's diagnosis of why there is no leader. `None` if there is a leader.
     pub fn no_leader_reason(&self) -> Option<String> {
         self.core.no_leader_reason()
+    }
+
+    /// Why a write through this node cannot be stored, if this node knows a reason.
+    pub fn storage_problem(&self) -> Option<&'static str> {
+        self.core.storage_problem()
     }
 
     /// Subscribes to changes of the role, term and leader.

@@ -14,7 +14,7 @@ use raftq_common::{
     os::stderr,
     tls::{ActiveCertificate, TlsPorts},
 };
-use raftq_raft::{Node, RaftRole, RaftStatus, StateView};
+use raftq_raft::{MemberStatus, Node, RaftRole, RaftStatus, StateView};
 use raftq_types::{
     access::AuthMode,
     fail_reason,
@@ -146,16 +146,21 @@ fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
         }
     }
 
-    text.family("raftq_member_reachable", "gauge", "1 if a member responds to the leader; reported by the leader");
-    // A leader without a majority may already have been replaced. It reports no leader, and its reachability data is
+    // A leader without a majority may already have been replaced. It reports no leader, and its view of the members is
     // skipped.
     let is_leader = status.role == RaftRole::Leader && status.leader.is_some();
-    for member in status.members.iter().filter(|_| is_leader) {
-        if let Some(reachable) = member.reachable {
-            let labels = format!("member=\"{}\"", member.id);
-            text.sample("raftq_member_reachable", &labels, f64::from(u8::from(reachable)));
+    let mut write_flag = |name, help, flag: fn(&MemberStatus) -> Option<bool>| {
+        text.family(name, "gauge", help);
+        for member in status.members.iter().filter(|_| is_leader) {
+            if let Some(value) = flag(member) {
+                text.sample(name, &format!("member=\"{}\"", member.id), f64::from(u8::from(value)));
+            }
         }
-    }
+    };
+    let help = "1 if a member responds to the leader; reported by the leader";
+    write_flag("raftq_member_reachable", help, |member| member.reachable);
+    let help = "1 if a member responds and stores entries; reported by the leader";
+    write_flag("raftq_member_healthy", help, |member| member.healthy);
 }
 
 fn write_certificates(ports: &TlsPorts, text: &mut PrometheusWriter) {

@@ -17,7 +17,7 @@ pub fn runbook_hints(status: &ClusterStatus, problems: &[HealthProblemView]) -> 
         return vec![if is_cut_off { ONE_IS_DOWN } else { MAJORITY_IS_DOWN }];
     }
 
-    let is_down = status.members.iter().any(|member| member.reachable == Some(false));
+    let is_down = status.members.iter().any(|member| member.reachable == Some(false) || member.healthy == Some(false));
     let is_full = matches!(status.space.as_deref(), Some("low" | "full"));
     let hints = [
         (is_down, ONE_IS_DOWN),

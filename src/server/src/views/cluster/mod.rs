@@ -112,6 +112,7 @@ pub fn member_view(member: &MemberStatus) -> MemberView {
         peer: member.peer.clone(),
         role: role.to_owned(),
         reachable: member.reachable,
+        healthy: member.healthy,
         applied: member.applied,
         lag: member.lag,
         disk_free_mb: member.disk.map(|disk| disk.free >> 20),

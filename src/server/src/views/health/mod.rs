@@ -13,7 +13,7 @@ mod stuck_workers;
 pub mod unclaimed;
 mod unserved;
 
-use std::sync::Arc;
+use std::{cmp::Ordering, sync::Arc};
 
 use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, NoticeView, PoolView};
 use raftq_core::{State, rows::StartFailureStreak};
@@ -38,8 +38,6 @@ use super::{
 
 /// The percentage of the live job limit or the token limit at which a warning is reported.
 const NEARLY_FULL_PERCENT: u64 = 90;
-/// A member that lags by more entries than this triggers a warning.
-const LAG_MAX: u64 = 5_000;
 /// How many queues, workers or tasks are listed for each kind of problem. The rest are only counted.
 const LISTED_MAX: usize = 10;
 
@@ -186,26 +184,29 @@ fn disk_problem(status: &RaftStatus) -> Option<HealthProblemView> {
 
 fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblemView> {
     let voters = members.iter().filter(|member| member.voter);
-    let voters_up = voters.clone().filter(|member| member.reachable != Some(false)).count();
-    let majority = voters.count() / 2 + 1;
-    members.iter().filter_map(|member| member_problem(member, voters_up.saturating_sub(majority))).collect()
+    let healthy_voters = voters.clone().filter(|member| member.healthy != Some(false)).count();
+    let consequence = match healthy_voters.cmp(&(voters.count() / 2 + 1)) {
+        Ordering::Less => Some("The cluster cannot write until more than half of the members are healthy."),
+        Ordering::Equal => Some("If another member fails, the cluster stops."),
+        Ordering::Greater => None,
+    };
+
+    let unhealthy = members.iter().filter(|member| member.healthy == Some(false));
+    unhealthy.map(|member| member_problem(member, consequence.filter(|_| member.voter))).collect()
 }
 
-/// `spare_voters` is the number of further failures that the cluster would survive.
-fn member_problem(member: &MemberStatus, spare_voters: usize) -> Option<HealthProblemView> {
-    let name = format!("Node {} at {}", member.id, member.api);
-    let is_silent = member.reachable == Some(false);
-
-    let problem = if is_silent && member.voter && spare_voters == 0 {
-        let text = format!("{name} is not responding. If another member fails, the cluster stops.");
-        HealthProblemView::critical("member_silent", text)
-    } else if is_silent {
-        HealthProblemView::warning("member_silent", format!("{name} is not responding."))
-    } else {
-        let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
-        HealthProblemView::warning("member_behind", format!("{name} is {lag} entries behind."))
+fn member_problem(member: &MemberStatus, consequence: Option<&str>) -> HealthProblemView {
+    let (code, symptom) = match member.reachable {
+        Some(false) => ("member_silent", "is not responding"),
+        _ => ("member_behind", "responds, but has not stored recent entries"),
     };
-    Some(HealthProblemView { node: Some(member.id), ..problem })
+    let text = format!("Node {} at {} {symptom}.", member.id, member.api);
+
+    let problem = match consequence {
+        Some(consequence) => HealthProblemView::critical(code, format!("{text} {consequence}")),
+        None => HealthProblemView::warning(code, text),
+    };
+    HealthProblemView { node: Some(member.id), ..problem }
 }
 
 /// Returns problems with the queues, without revealing queues that the token cannot access.

@@ -36,8 +36,8 @@ pub async fn liveness() -> JsonResponse<LivenessResponse> {
 }
 
 /// Reports whether reads and writes sent to this node can succeed. The node must belong to a cluster that has a leader
-/// and initial settings. In addition, a leader must have a majority, and a follower must have caught up with the
-/// leader.
+/// and initial settings. In addition, a leader must have a healthy majority, and a follower must have caught up with
+/// the leader.
 pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> JsonResponse<ReadinessResponse> {
     let is_anonymous = is_unauthenticated(&http, &request);
     drop(request);
@@ -45,7 +45,7 @@ pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> 
     let leader = http.leadership().borrow().leader.as_ref().map(|leader| leader.id);
     let obstacle = match http.node.no_leader_reason() {
         None if !http.has_settings() => Some(NO_SETTINGS.to_owned()),
-        None => read_problem(&http).await,
+        None => read_problem(&http).await.or_else(|| http.node.storage_problem().map(str::to_owned)),
         reason => reason,
     };
 
