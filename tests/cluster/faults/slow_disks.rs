@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Call, Cluster, Fault, Node, SETTLE, Session, eventually, metrics::metric};
+use crate::harness::{Call, Cluster, Fault, Node, SETTLE, Session, eventually, metrics::metric, raftq};
 
 const WRITES: usize = 40;
 /// A leader transfers leadership if its disk stalls for longer than this. `outages.rs` tests that case.
@@ -64,7 +64,6 @@ fn blocked_sync_on_one_node_delays_no_response() {
 #[test]
 fn member_with_hung_disk_is_unhealthy_until_it_stores_entries() {
     let cluster = Cluster::with_faults();
-    let session = Session::new(&cluster, "q");
     let leader = cluster.leader();
     let [hung, other] = cluster.followers()[..] else { panic!("there are two followers") };
     let await_health = |words: &str| {
@@ -73,8 +72,15 @@ fn member_with_hung_disk_is_unhealthy_until_it_stores_entries() {
     };
     let readiness = |node: &Node| cluster.client().once(&node.api, &Call::get("/readyz")).unwrap().status;
 
+    let can_stop = |id: u64, timeout| raftq(&cluster, &["cluster", "can-stop", &id.to_string(), "--timeout", timeout]);
+
+    // The cluster is idle, so only the command's own write reveals the hung disk.
     hung.fail(Fault::HungDisk);
-    session.submit(&session.task(1));
+    let refused = eventually("a verdict", SETTLE, || Some(can_stop(other.id, "2s")).filter(|output| output.code <= 1));
+    assert_eq!(refused.code, 1, "{}", refused.stdout);
+    assert!(refused.stderr.contains(&format!("node {};", hung.id)), "{}", refused.stderr);
+    assert_eq!([hung.id, 9].map(|id| can_stop(id, "30s").code), [0, 2]);
+
     await_health("has not stored recent entries. If another member fails, the cluster stops.");
     assert_eq!(metric(&cluster, leader, &format!("raftq_member_healthy{{member=\"{}\"}}", hung.id)), Some(0));
     eventually("the hung node is not ready", SETTLE, || (readiness(hung) == 503).then_some(()));

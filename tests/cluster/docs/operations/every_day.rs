@@ -14,7 +14,7 @@ use crate::harness::{
 
 #[test]
 fn rolling_restart_and_transfer_interrupt_no_job() {
-    let [pause, restart, status, resume, transfer] = commands("Restart");
+    let [pause, can_stop, restart, resume, transfer] = commands("Restart");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
 
@@ -24,10 +24,11 @@ fn rolling_restart_and_transfer_interrupt_no_job() {
         let on_leader =
             |command: &str| (machine == last).then(|| site.run(machine, &command.replace("ID", &last.to_string())));
         on_leader(&pause);
+        site.run(machine, &can_stop.replace("ID", &machine.to_string()));
         site.run(machine, &restart);
-        site.wait_for_catch_up(machine, &status);
         on_leader(&resume);
     }
+    site.wait_for_catch_up(last, "raftq cluster status");
 
     traffic.wait_for_progress();
     let before = site.cluster.leader().id;

@@ -5,6 +5,7 @@ mod backup;
 #[cfg(feature = "server")]
 mod backup_dir;
 mod ca;
+mod can_stop;
 #[cfg(feature = "server")]
 mod first_login;
 #[cfg(feature = "server")]
@@ -116,6 +117,14 @@ enum ClusterCommand {
     /// Show the leader, and each member's reachability and replication lag
     #[command(after_help = "Examples:\n  raftq cluster status")]
     Status,
+    /// Check that the cluster keeps working if a node stops
+    #[command(after_help = "Writes an empty entry, and waits until a majority has stored it, not counting this node. \
+                            Exits with 0 if the node can stop, and with 1 if it cannot by the end of --timeout.\n\n\
+                            Examples:\n  raftq cluster can-stop 2\n  raftq cluster can-stop 2 --timeout 10m")]
+    CanStop {
+        /// ID of the node that would stop
+        id: u64,
+    },
     /// Add a manually configured node as a learner, or update a member's addresses
     #[command(after_help = "Examples:\n  raftq cluster add 4 --api 10.0.0.4:7401 --peer 10.0.0.4:7501 --promote")]
     Add {
@@ -224,6 +233,7 @@ pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
     let confirmation = command.confirmation();
     let response = match command {
         ClusterCommand::Status => return status::status(context).await,
+        ClusterCommand::CanStop { id } => return Box::pin(can_stop::can_stop(context, id)).await,
         ClusterCommand::Backup(args) => return backup::backup(context, &args).await,
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,
         ClusterCommand::Recover(args) => return recover::recover(context, &args).await,
