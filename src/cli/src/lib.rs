@@ -179,14 +179,16 @@ pub fn run() -> ExitCode {
         output = output.nonblocking();
     }
 
-    match run_command(cli.global_args, output, command) {
+    let exit_code = match run_command(cli.global_args, output, command) {
         Ok(exit) => exit.into(),
         Err(failure) if failure.is_broken_pipe() => ExitKind::Ok.into(),
         Err(failure) => {
             output.error(failure.body());
             failure.exit().into()
         }
-    }
+    };
+    raftq_common::os::stderr::flush();
+    exit_code
 }
 
 /// Loads the stored credentials if the command uses them, and runs the command.

@@ -1,7 +1,7 @@
 // Injects faults into a node through LD_PRELOAD. Each file in the directory $FAULTS enables one fault:
 //
 //   jump     the wall clock is offset by the seconds in the file
-//   hang     syncing a file blocks until the control file is deleted
+//   hang     syncing a file or writing the node's log blocks until the control file is deleted
 //   slow     syncing a file takes longer by the milliseconds in the file
 //   full     all writes fail because the disk is full
 //   space    the file system reports this many free bytes
@@ -113,6 +113,7 @@ static int is_full(int file) {
 }
 
 ssize_t write(int file, const void *bytes, size_t count) {
+    while (file == STDERR_FILENO && fault("hang", NULL)) usleep(10000);
     if (!is_full(file)) return syscall(SYS_write, file, bytes, count);
     errno = ENOSPC;
     return -1;

@@ -20,7 +20,7 @@ pub(super) const SOURCE: &str = include_str!("faults.c");
 pub enum Fault {
     /// The wall clock is ahead by this many seconds.
     ClockAhead(u64),
-    /// File syncs block indefinitely.
+    /// File syncs and writes to the node's log block indefinitely.
     HungDisk,
     /// Each sync takes this many milliseconds longer.
     SlowDisk(u64),

@@ -1,7 +1,7 @@
 //! Guards for critical threads and tasks, without which a process would only appear to work. A panic in one of them
 //! aborts the process, so that the process can be restarted.
 
-use std::io::{self, Write};
+use super::stderr;
 
 /// Aborts the process if the owning thread or task panics. The message describes the failure and its consequences.
 pub struct AbortOnPanic(pub &'static str);
@@ -9,7 +9,7 @@ pub struct AbortOnPanic(pub &'static str);
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            _ = writeln!(io::stderr(), "raftq: {}", self.0);
+            stderr::write_last_line(self.0);
             std::process::abort();
         }
     }

@@ -29,6 +29,7 @@ pub fn is_ignored(signal: Signal) -> bool {
 /// exit code.
 #[allow(clippy::exit, reason = "nothing may run after the signal")]
 pub fn exit_with_signal(caught: Signal) -> ! {
+    super::stderr::flush();
     // SAFETY: the process is about to exit, so the handler is no longer needed.
     _ = unsafe { signal(caught, SigHandler::SigDfl) };
     _ = raise(caught);

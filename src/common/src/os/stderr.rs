@@ -1,72 +1,154 @@
 //! Best-effort writes to standard error, for processes that must keep running.
 //!
-//! `eprintln!` panics if the pipe is closed or the disk is full. It also blocks indefinitely if the reader is stopped,
-//! for example by Ctrl-S in a terminal. This module instead drops and counts the lines that it cannot write. A writer
-//! thread was rejected because the last lines of a crashing process would be lost.
+//! `eprintln!` panics if the pipe is closed or the disk is full. It also blocks indefinitely if the reader is stopped or
+//! the disk hangs. Here, only one thread writes, from a bounded queue, and lines that fail or do not fit are dropped and
+//! counted. A caller briefly waits for its line, so that a process that is killed has normally written all of them.
 
 use std::{
+    collections::VecDeque,
     io::{self, Write},
-    os::fd::AsFd,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock},
+    thread,
+    time::Duration,
 };
 
-use nix::{
-    errno::Errno,
-    poll::{PollFd, PollFlags, PollTimeout, poll},
-};
+/// How long a caller waits for its line. After one timeout, no caller waits until the queue is empty.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(20);
+/// How long an exiting process waits for the queue.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+const QUEUE_BYTES_MAX: usize = 1 << 20;
 
-/// How long a write waits for a busy reader. After a line is dropped, later writes do not wait until one succeeds.
-const WRITE_TIMEOUT_MS: u8 = 20;
-/// A write of this size does not block once `poll` reports the pipe as writable.
-const CHUNK_BYTES: usize = libc::PIPE_BUF;
-
-static LINES: Mutex<LineWriter> = Mutex::new(LineWriter { is_stuck: false, is_torn: false, untold: 0 });
-static DROPPED: AtomicU64 = AtomicU64::new(0);
+static STDERR: OnceLock<Arc<LineQueue>> = OnceLock::new();
 
 /// Returns the number of lines that this process has dropped.
 pub fn dropped_line_count() -> u64 {
-    DROPPED.load(Ordering::Relaxed)
+    STDERR.get().map_or(0, |queue| queue.lock().dropped)
 }
 
-/// Writes complete lines, or drops them. On success, returns the number of lines dropped since the previous successful
-/// write, so that the caller can log the count.
+/// Writes complete lines, or drops them. Once writing works again, returns the number of lines that were dropped, so
+/// that the caller can log the count.
 #[must_use]
 pub fn write_or_drop(line: &[u8]) -> u64 {
-    let mut lines = LINES.lock().expect("no holder of this lock panics");
-    lines.write_or_drop(&mut io::stderr(), line)
+    STDERR.get_or_init(|| LineQueue::start(io::stderr())).push(line, WRITE_TIMEOUT)
+}
+
+/// Waits a limited time for the queued lines. Call this before the process exits.
+pub fn flush() {
+    if let Some(queue) = STDERR.get() {
+        queue.flush(FLUSH_TIMEOUT);
+    }
+}
+
+/// Writes the last line of a process that cannot exit normally.
+pub fn write_last_line(text: &str) {
+    let _dropped = write_or_drop(format!("raftq: {text}\n").as_bytes());
+    flush();
 }
 
 #[derive(Default)]
-struct LineWriter {
-    /// The last line could not be written.
-    is_stuck: bool,
-    /// Only the beginning of a line was written.
-    is_torn: bool,
-    /// The number of dropped lines not yet reported to a caller.
-    untold: u64,
+struct LineQueue {
+    state: Mutex<QueueState>,
+    changed: Condvar,
 }
 
-impl LineWriter {
-    fn write_or_drop(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> u64 {
-        let written = if self.is_torn { self.write(out, &[b"\n", line].concat()) } else { self.write(out, line) };
-        self.is_stuck = written.is_err();
-        if self.is_stuck {
-            DROPPED.fetch_add(1, Ordering::Relaxed);
-            self.untold += 1;
-            return 0;
-        }
-        std::mem::take(&mut self.untold)
+#[derive(Default)]
+struct QueueState {
+    lines: VecDeque<Vec<u8>>,
+    /// The size of `lines`, and of the line that is being written.
+    bytes: usize,
+    /// How many lines have entered the queue, and how many of them were written or have failed.
+    accepted: u64,
+    finished: u64,
+    is_stuck: bool,
+    /// Whether the last write failed.
+    has_failed: bool,
+    dropped: u64,
+    /// The value of `dropped` that a caller has last been told.
+    reported: u64,
+}
+
+impl LineQueue {
+    fn start(out: impl Write + Send + 'static) -> Arc<Self> {
+        let queue = Arc::new(Self::default());
+        let writer = Arc::clone(&queue);
+        // Without a thread, the queue fills up, and lines are dropped as for a stuck reader.
+        drop(thread::Builder::new().name("stderr".to_owned()).spawn(move || writer.write_lines(out)));
+        queue
     }
 
-    fn write(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> io::Result<()> {
-        let timeout_ms = if self.is_stuck { 0 } else { WRITE_TIMEOUT_MS };
+    fn push(&self, line: &[u8], timeout: Duration) -> u64 {
+        let mut state = self.lock();
+        if state.bytes >= QUEUE_BYTES_MAX {
+            state.dropped += 1;
+            return 0;
+        }
+
+        state.lines.push_back(line.to_vec());
+        state.bytes += line.len();
+        state.accepted += 1;
+        let number = state.accepted;
+        self.changed.notify_all();
+
+        let mut state = self.wait_while(state, timeout, |state| state.finished < number && !state.is_stuck);
+        state.is_stuck |= state.finished < number;
+        if state.is_stuck || state.has_failed {
+            return 0;
+        }
+        let dropped = state.dropped;
+        dropped - std::mem::replace(&mut state.reported, dropped)
+    }
+
+    fn flush(&self, timeout: Duration) {
+        drop(self.wait_while(self.lock(), timeout, |state| state.finished < state.accepted));
+    }
+
+    fn write_lines(&self, out: impl Write) -> ! {
+        let mut writer = LineWriter { out, is_torn: false };
+        loop {
+            let next = self.wait_while(self.lock(), Duration::MAX, |state| state.lines.is_empty()).lines.pop_front();
+            let Some(line) = next else { continue };
+            let has_failed = writer.write(&line).is_err();
+
+            let mut state = self.lock();
+            state.bytes -= line.len();
+            state.finished += 1;
+            state.has_failed = has_failed;
+            state.dropped += u64::from(has_failed);
+            state.is_stuck &= !state.lines.is_empty();
+            self.changed.notify_all();
+        }
+    }
+
+    fn wait_while<'a>(
+        &self,
+        state: MutexGuard<'a, QueueState>,
+        timeout: Duration,
+        condition: impl FnMut(&mut QueueState) -> bool,
+    ) -> MutexGuard<'a, QueueState> {
+        self.changed.wait_timeout_while(state, timeout, condition).expect("no holder of this lock panics").0
+    }
+
+    fn lock(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().expect("no holder of this lock panics")
+    }
+}
+
+struct LineWriter<W> {
+    out: W,
+    /// Only the beginning of a line was written.
+    is_torn: bool,
+}
+
+impl<W: Write> LineWriter<W> {
+    fn write(&mut self, line: &[u8]) -> io::Result<()> {
+        if self.is_torn {
+            self.out.write_all(b"\n")?;
+            self.is_torn = false;
+        }
+
         let mut left = line;
         while !left.is_empty() {
-            wait_until_writable(out, timeout_ms)?;
-            match out.write(&left[..left.len().min(CHUNK_BYTES)]) {
+            match self.out.write(left) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => left = &left[written..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
@@ -78,105 +160,52 @@ impl LineWriter {
     }
 }
 
-fn wait_until_writable(out: &impl AsFd, timeout_ms: u8) -> io::Result<()> {
-    loop {
-        let mut poll_fds = [PollFd::new(out.as_fd(), PollFlags::POLLOUT)];
-        match poll(&mut poll_fds, PollTimeout::from(timeout_ms)) {
-            Ok(0) => return Err(io::ErrorKind::TimedOut.into()),
-            Ok(_) => return Ok(()),
-            Err(Errno::EINTR) => {}
-            Err(errno) => return Err(errno.into()),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
-    use std::{
-        fs::File,
-        io::{PipeWriter, Read},
-    };
+    use std::{fs::File, io::Read};
 
     use super::*;
 
-    #[test]
-    fn lines_of_any_length_arrive_intact() {
-        let (mut reader, mut writer) = io::pipe().unwrap();
-        let mut lines = LineWriter::default();
-        let long = [vec![b'x'; 3 * CHUNK_BYTES], b"\n".to_vec()].concat();
-
-        assert_eq!(lines.write_or_drop(&mut writer, b"short\n"), 0);
-        assert_eq!(lines.write_or_drop(&mut writer, &long), 0);
-        drop(writer);
-
-        let mut read = Vec::new();
-        reader.read_to_end(&mut read).unwrap();
-        assert_eq!(read, [b"short\n", long.as_slice()].concat());
-    }
+    const PATIENCE: Duration = Duration::from_secs(60);
 
     #[test]
-    fn lines_for_stalled_reader_are_dropped_and_reported_once() {
-        let (mut reader, mut writer) = io::pipe().unwrap();
-        let mut lines = LineWriter::default();
-        let line = [vec![b'x'; 999], b"\n".to_vec()].concat();
-        let mut put = |writer: &mut PipeWriter| (lines.write_or_drop(writer, &line), lines.untold);
+    fn lines_for_stalled_reader_are_queued_then_dropped_and_reported_once() {
+        let (mut reader, writer) = io::pipe().unwrap();
+        let queue = LineQueue::start(writer);
+        let line = [vec![b'x'; 9999], b"\n".to_vec()].concat();
 
-        while put(&mut writer).1 < 3 {}
+        while queue.lock().dropped < 3 {
+            assert_eq!(queue.push(&line, WRITE_TIMEOUT), 0);
+        }
 
-        let mut read = vec![0; 64 << 10];
-        let taken = reader.read(&mut read).expect("what was written");
-        assert_eq!(taken % line.len(), 0, "no line is torn");
+        let accepted = usize::try_from(queue.lock().accepted).unwrap();
+        let mut read = vec![0; accepted * line.len()];
+        reader.read_exact(&mut read).unwrap();
+        assert!(read.chunks(line.len()).all(|chunk| chunk == line));
 
-        assert_eq!(put(&mut writer), (3, 0));
-        assert_eq!(put(&mut writer), (0, 0));
+        queue.flush(PATIENCE);
+        assert_eq!([(); 2].map(|()| queue.push(b"again\n", PATIENCE)), [3, 0]);
     }
 
     #[test]
-    fn lines_for_closed_pipe_or_full_disk_are_dropped() {
-        let (reader, mut closed) = io::pipe().unwrap();
-        drop(reader);
-        let mut full = File::options().write(true).open("/dev/full").expect("Linux has it");
-        let before = dropped_line_count();
-        let mut lines = LineWriter::default();
+    fn lines_for_full_disk_are_dropped() {
+        let queue = LineQueue::start(File::options().write(true).open("/dev/full").expect("Linux has it"));
 
-        lines.write_or_drop(&mut closed, b"nobody reads this\n");
-        lines.write_or_drop(&mut full, b"nor this\n");
+        assert_eq!([(); 2].map(|()| queue.push(b"nobody reads this\n", PATIENCE)), [0, 0]);
 
-        assert_eq!(lines.untold, 2);
-        assert!(dropped_line_count() >= before + 2);
-    }
-
-    /// Simulates a disk that fills up partway through a line.
-    struct ShortWriter(File);
-
-    impl Write for ShortWriter {
-        fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            match self.0.metadata()?.len() {
-                0 => self.0.write(&bytes[..4]),
-                4 => Err(io::ErrorKind::StorageFull.into()),
-                _ => self.0.write(bytes),
-            }
-        }
-
-        fn flush(&mut self) -> io::Result<()> {
-            Ok(())
-        }
-    }
-
-    impl AsFd for ShortWriter {
-        fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
-            self.0.as_fd()
-        }
+        assert_eq!(queue.lock().dropped, 2);
     }
 
     #[test]
     fn write_after_torn_line_starts_new_line() {
-        let file = tempfile::NamedTempFile::new().unwrap();
-        let mut out = ShortWriter(file.reopen().unwrap());
-        let mut lines = LineWriter::default();
-        assert_eq!(lines.write_or_drop(&mut out, b"first line\n"), 0);
-        out.0.write_all(b"-").expect("space again");
-        assert_eq!(lines.write_or_drop(&mut out, b"second\n"), 1);
-        assert_eq!(std::fs::read_to_string(file.path()).unwrap(), "firs-\nsecond\n");
+        let mut small = [0; 4];
+        let mut large = [0; 8];
+        let mut writer = LineWriter { out: small.as_mut_slice(), is_torn: false };
+        writer.write(b"first line\n").unwrap_err();
+
+        writer.out = large.as_mut_slice();
+        writer.write(b"second\n").unwrap();
+
+        assert_eq!(&large, b"\nsecond\n");
     }
 }

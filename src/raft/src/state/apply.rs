@@ -12,7 +12,7 @@
 //! the state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
 
 use std::{
-    io::{self, Write},
+    io,
     sync::{Arc, atomic::Ordering},
     thread::JoinHandle,
     time::Instant,
@@ -170,7 +170,7 @@ impl ApplyThread {
 /// Exits the process immediately, because the state contains a partially applied entry that no reader may see. The exit
 /// codes match the codes of an orderly stop.
 fn exit_process(reason: &FatalError) -> ! {
-    _ = writeln!(io::stderr(), "raftq: {reason}");
+    raftq_common::os::stderr::write_last_line(&reason.to_string());
     let code = if matches!(reason, FatalError::Corrupt(_)) { 2 } else { 1 };
     // SAFETY: `_exit` has no preconditions. Destructors must not run, because other threads are still running.
     unsafe { libc::_exit(code) }
