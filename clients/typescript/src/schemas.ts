@@ -1114,6 +1114,7 @@ export type Member = {
   clock_ahead_ms: number | null;
   disk_free_mb: number | null;
   disk_low_mb: number | null;
+  healthy?: boolean | null;
   lag: number | null;
   peer: string;
   reachable: boolean | null;
