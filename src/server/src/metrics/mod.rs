@@ -149,18 +149,25 @@ fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
     // A leader without a majority may already have been replaced. It reports no leader, and its view of the members is
     // skipped.
     let is_leader = status.role == RaftRole::Leader && status.leader.is_some();
-    let mut write_flag = |name, help, flag: fn(&MemberStatus) -> Option<bool>| {
-        text.family(name, "gauge", help);
-        for member in status.members.iter().filter(|_| is_leader) {
-            if let Some(value) = flag(member) {
-                text.sample(name, &format!("member=\"{}\"", member.id), f64::from(u8::from(value)));
-            }
+    let members = if is_leader { status.members.as_slice() } else { &[] };
+
+    text.family("raftq_member_reachable", "gauge", "1 if a member responds to the leader; reported by the leader");
+    write_member_flags("raftq_member_reachable", members, |member| member.reachable, text);
+    text.family("raftq_member_healthy", "gauge", "1 if a member responds and stores entries; reported by the leader");
+    write_member_flags("raftq_member_healthy", members, |member| member.healthy, text);
+}
+
+fn write_member_flags(
+    name: &str,
+    members: &[MemberStatus],
+    flag: fn(&MemberStatus) -> Option<bool>,
+    text: &mut PrometheusWriter,
+) {
+    for member in members {
+        if let Some(value) = flag(member) {
+            text.sample(name, &format!("member=\"{}\"", member.id), f64::from(u8::from(value)));
         }
-    };
-    let help = "1 if a member responds to the leader; reported by the leader";
-    write_flag("raftq_member_reachable", help, |member| member.reachable);
-    let help = "1 if a member responds and stores entries; reported by the leader";
-    write_flag("raftq_member_healthy", help, |member| member.healthy);
+    }
 }
 
 fn write_certificates(ports: &TlsPorts, text: &mut PrometheusWriter) {
