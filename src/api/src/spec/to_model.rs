@@ -202,6 +202,8 @@ impl Spec {
     fn policy(&self, ops: usize, time_limits_ms: BTreeMap<u32, u64>) -> Result<RunPolicy, Refusal> {
         let default = RunPolicy::for_ops(ops);
         let backoff = self.backoff.unwrap_or_default();
+        // A default gives way to the stated value, or the delays would follow neither.
+        let base_ms = backoff.base_ms.unwrap_or(default.backoff_base_ms.min(backoff.cap_ms.unwrap_or(u64::MAX)));
         let grace_ms = self.grace_s.as_ref().map(|seconds| to_millis("grace_s", seconds, 0.0, GRACE_S_MAX));
 
         Ok(RunPolicy {
@@ -212,8 +214,8 @@ impl Spec {
             rerun_on_loss: self.rerun_on_loss.unwrap_or(default.rerun_on_loss),
             retries: self.retries.unwrap_or(default.retries),
             lost_limit: self.lost_limit.unwrap_or(default.lost_limit),
-            backoff_base_ms: backoff.base_ms.unwrap_or(default.backoff_base_ms),
-            backoff_cap_ms: backoff.cap_ms.unwrap_or(default.backoff_cap_ms),
+            backoff_base_ms: base_ms,
+            backoff_cap_ms: backoff.cap_ms.unwrap_or(default.backoff_cap_ms.max(base_ms)),
             no_retry_after_ms: self.no_retry_after_ms,
             lease_ms: self.lease_ms.unwrap_or(default.lease_ms),
             needs_override: self.needs_override.unwrap_or(default.needs_override),

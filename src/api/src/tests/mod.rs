@@ -96,6 +96,19 @@ fn shorthand_specs_create_one_op() {
 }
 
 #[test]
+fn backoff_with_one_value_adjusts_the_default_of_the_other() {
+    for (backoff, expected) in [
+        (r#"{"base_ms": 1000}"#, (1_000, 1_800_000)),
+        (r#"{"base_ms": 7200000}"#, (7_200_000, 7_200_000)),
+        (r#"{"cap_ms": 1000}"#, (1_000, 1_000)),
+        (r#"{"cap_ms": 60000}"#, (30_000, 60_000)),
+    ] {
+        let policy = spec(&format!(r#"{{"sleep": 0, "backoff": {backoff}}}"#)).policy;
+        assert_eq!((policy.backoff_base_ms, policy.backoff_cap_ms), expected, "{backoff}");
+    }
+}
+
+#[test]
 fn spec_errors_identify_the_field() {
     for (text, field) in [
         ("{}", "ops"),
