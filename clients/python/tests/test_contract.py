@@ -100,7 +100,7 @@ def check_submissions(contract: Contract) -> None:
         "priority": "very-high",
         "unique": "u",
         "unique_until": "start",
-        "limits": ["l:5", "m"],
+        "limits": ["l:5", "m:2"],
         "needs": {"cores": 0.5, "ram_mb": 10, "disk_mb": 1, "time_s": 5},
         "needs_override": 1,
         "lease_ms": 60_000,

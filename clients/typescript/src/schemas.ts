@@ -1062,6 +1062,7 @@ export type Limit = {
   blocked_until?: number;
   max: number | null;
   rate?: string;
+  removed?: boolean;
   running: number;
 };
 

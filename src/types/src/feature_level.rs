@@ -345,6 +345,9 @@ rules! {
         keys_separate_work,
         /// A schedule's run stays due during a drain, instead of being rejected and skipped.
         drains_postpone_runs,
+        /// Every limit group of a live job has a limit: a job cannot name an undefined group, and a removed limit
+        /// outlasts its jobs. Jobs tighten the values that no operator has set.
+        jobs_keep_their_limits,
     }
 }
 

@@ -52,6 +52,15 @@ impl Rate {
         }
     }
 
+    /// Returns a rate that exceeds neither rate. The rate with the lower average is not enough, because `100/m` allows
+    /// bursts that `5/s` forbids. Those two give `5/3s`.
+    #[must_use]
+    pub fn within(self, other: Self) -> Self {
+        let (small, large) = if self.count <= other.count { (self, other) } else { (other, self) };
+        let bursts = u64::from(large.count / small.count);
+        Self { count: small.count, per_ms: small.per_ms.max(large.per_ms.div_ceil(bursts)) }
+    }
+
     fn is_valid(self) -> bool {
         self.count > 0 && (1..=limits::RATE_PERIOD_DAYS_MAX * 86_400_000).contains(&self.per_ms)
     }
@@ -135,6 +144,23 @@ mod tests {
     fn parse_invalid_rate_fails() {
         for text in ["", "5", "5/", "/s", "0/s", "5/0s", "-1/s", "1.5/s", "5/x", "5/10", "5/999d", "5/é"] {
             assert_eq!(text.parse::<Rate>(), Err(InvalidRate), "{text}");
+        }
+    }
+
+    #[test]
+    fn within_another_rate_exceeds_neither() {
+        let rate = |text: &str| text.parse::<Rate>().expect("a valid rate");
+        for (first, second, both) in [
+            ("100/s", "1/s", "1/s"),
+            ("5/s", "6/s", "5/s"),
+            ("5/s", "5/m", "5/m"),
+            ("5/s", "1000/m", "5/s"),
+            ("5/s", "100/m", "5/3s"),
+            ("5/s", "9/2s", "5/2s"),
+        ] {
+            for (left, right) in [(first, second), (second, first), (both, first), (both, second)] {
+                assert_eq!(rate(left).within(rate(right)), rate(both), "{left} and {right}");
+            }
         }
     }
 

@@ -129,15 +129,12 @@ fn failed_command_with_output_file_reports_its_path() {
 }
 
 #[test]
-fn submit_with_ineffective_limit_or_dependency_prints_warning() {
+fn submit_with_ineffective_dependency_prints_warning() {
     let cluster = Cluster::of_one();
     raftq(&cluster, &["limit", "set", "db", "2"]);
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments, &["--", "false"]].concat());
 
-    assert_says(
-        &submit(&["--limit", "dbb", "--on-failure", "finish", "--wait"]),
-        "the limit group `dbb` does not exist",
-    );
+    submit(&["--on-failure", "finish", "--wait"]);
     assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).stderr.lines().count(), 1);
     assert_says(&submit(&["-d", "1"]), "use -d 1:succeeded");
     assert_says(

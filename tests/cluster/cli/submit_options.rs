@@ -26,17 +26,6 @@ fn submit_with_key_of_failed_job_applies_the_policy() {
 }
 
 #[test]
-fn submit_with_different_limit_warns_once() {
-    let cluster = Cluster::of_one();
-    bash_ok(&cluster, "raftq submit -q idle --limit smtp:100/m -- true");
-    assert_eq!(bash(&cluster, "raftq submit -q idle --limit smtp -- true").stderr, "");
-    for flags in ["", "--array 1-3"] {
-        let stderr = bash(&cluster, &format!("raftq submit -q idle --limit smtp:5/s {flags} -- true")).stderr;
-        assert_eq!(stderr.matches("100/m").count(), 1, "{stderr}");
-    }
-}
-
-#[test]
 fn submit_changed_script_warns_about_the_waiting_job() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, r"printf 'true\n' > job.sh && touch -d '1 hour ago' job.sh");

@@ -81,17 +81,16 @@ fn submit_second_run_into_failed_batch_warns_until_it_is_discarded() {
 }
 
 #[test]
-fn submit_with_misleading_flags_warns_or_fails() {
+fn submit_with_misleading_flags_fails() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq limit set smtp --rate 1000/day");
 
     let flags = "-q idle --limit smtp --limit smpt --limit api:100/min";
     let output = bash(&cluster, &format!("raftq submit {flags} -- true"));
-    let warnings: Vec<&str> = output.stderr.lines().collect();
 
-    assert_eq!(output.code, 0, "{}", output.stderr);
-    assert_eq!(warnings.len(), 1, "{}", output.stderr);
-    assert!(warnings[0].contains("`smpt` does not exist"), "{}", output.stderr);
+    assert_eq!(output.code, 2, "{}", output.stderr);
+    assert!(output.stderr.contains("there is no limit group `smpt`"), "{}", output.stderr);
+    assert_eq!(bash_ok(&cluster, "raftq list -o id"), "");
 
     assert_eq!(bash(&cluster, "raftq submit --ram 512B -- true").code, 2);
     assert_eq!(bash(&cluster, "raftq submit --array 1:100 -- true").code, 2);

@@ -49,7 +49,11 @@ fn claim_among_many_tenants_kinds_or_resources_costs_as_much_as_with_one() {
     let baseline = cost(|_| task().spec);
     let costs = [
         cost(|number| task().tenant(&number.to_string()).spec),
-        cost(|number| task().tenant(&number.to_string()).limit(&format!("own-{number}")).spec),
+        cost(|number| {
+            let mut spec = task().tenant(&number.to_string()).spec;
+            spec.limits.push((format!("own-{number}").into(), Some(9)));
+            spec
+        }),
         cost(|number| if is_wanted(number) { task() } else { Task::new("q", 1).kind(&number.to_string()).tenant("b") }.spec),
         cost(|number| {
             if is_wanted(number) {

@@ -60,6 +60,9 @@ fn claim_in_random_state_matches_scan_by_priority_and_id() {
             granted: 0,
         };
         run.replica.checks_every_entry = false;
+        for name in LIMIT_GROUPS {
+            run.set_limit(name, 1_000);
+        }
         let upgrade_step = if seed.is_multiple_of(2) { 0 } else { STEPS / 4 };
         for step in 0..STEPS {
             if step == upgrade_step {
@@ -138,6 +141,11 @@ impl Run {
         }
     }
 
+    fn set_limit(&mut self, name: &str, max: u32) {
+        self.replica.accept(Command::Limit { name: name.into(), max: Some(max) });
+        self.group_mut(name).max = Some(max);
+    }
+
     fn group_mut(&mut self, name: &str) -> &mut LimitGroup {
         self.groups.get_mut(name).expect("the group is one of the test's groups")
     }
@@ -155,9 +163,8 @@ impl Run {
             12..15 => self.end_leases(),
             15 | 16 => self.change_waiting_job(),
             17 | 18 => {
-                let max = pick(&mut self.random, &[None, Some(0), Some(1), Some(1), Some(2), Some(3)]);
-                self.replica.accept(Command::Limit { name: name.into(), max });
-                self.group_mut(name).max = max;
+                let max = pick(&mut self.random, &[1_000, 0, 1, 1, 2, 3]);
+                self.set_limit(name, max);
             }
             19 if self.is_upgraded() => {
                 let delay_ms = pick(&mut self.random, &[0, 1_000, 3_000]);

@@ -77,7 +77,7 @@ fn submit_after_group_has_emptied_still_obeys_rate() {
 }
 
 #[test]
-fn submit_different_rate_leaves_existing_group_unchanged() {
+fn submit_higher_rate_leaves_existing_group_unchanged() {
     let mut replica = Replica::new();
     let rate = Rate { count: 1, per_ms: 10_000 };
     replica.submit(with_rate("smtp", rate));
@@ -113,7 +113,7 @@ fn end_lease_with_delay_limit_blocks_only_that_group_until_delay_expires() {
 fn edit_limit_to_lift_restriction_announces_waiting_jobs() {
     let rate = Rate { count: 1, per_ms: 60_000 };
     let lifts = [
-        LimitChange { rate: Some(None), ..LimitChange::default() },
+        LimitChange { max: Some(Some(2)), rate: Some(None), delay_ms: None },
         LimitChange { rate: Some(Some(Rate { count: 2, ..rate })), ..LimitChange::default() },
     ];
 

@@ -56,7 +56,7 @@ pub fn in_group(name: &str) -> Spec {
 }
 
 pub fn in_limit_group(name: &str) -> Spec {
-    Spec { limits: vec![(name.into(), None)], ..spec() }
+    Spec { limits: vec![(name.into(), Some(100))], ..spec() }
 }
 
 pub fn with_rate(name: &str, rate: Rate) -> Spec {

@@ -185,7 +185,7 @@ impl Replica {
     pub fn commands_that_lift_restrictions(&self) -> Vec<Command> {
         let paused = self.state.paused_queues().cloned().map(Some).chain([None]);
         let resume = paused.map(|queue| Command::Pause { queue, paused: false });
-        let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: Some(0) };
+        let change = LimitChange { max: Some(Some(u32::MAX)), rate: Some(None), delay_ms: Some(0) };
         let unlimit = self.state.limits().into_keys().map(|name| Command::EditLimit { name: name.clone(), change });
         let policy = Command::Policy(PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() });
         resume.chain(unlimit).chain([policy]).collect()

@@ -69,7 +69,7 @@ def test_strict_command_fails_only_for_mistake_and_changes_nothing(node, run, na
     for line, role, code, hint in (
         (f"--strict pause {name}x", "operate", 1, "there is no queue"),
         (f"--strict wait -g {name}x", "submit", 1, "there is no group"),
-        (f"--strict {submit} --limit {name}x", "operate", 1, "there is no limit group"),
+        (f"{submit} --limit {name}x", "submit", 2, "there is no limit group"),
         (f"--strict {submit} --table -", "submit", 2, "the table is empty"),
         (f"{submit} --table - -g {name} --key id --prune", "submit", 2, "the table is empty"),
         (f"{submit} --table -", "submit", 0, "the table is empty"),

@@ -14,7 +14,7 @@ ATTACHMENTS = {
     "name": lambda text: {"name": text},
     "unique": lambda text: {"unique": text},
     "groups": lambda text: {"groups": [text]},
-    "limits": lambda text: {"limits": [text]},
+    "limits": lambda text: {"limits": [f"{text}:1"]},
     "tenant": lambda text: {"tenant": text},
     "comment": lambda text: {"comment": text},
     "reasons.text": lambda text: {"reason": text},

@@ -314,7 +314,7 @@ endpoints! {
 
         /// Shows a limit group.
         ///
-        /// An unknown group is unlimited.
+        /// An unknown group has no limits.
         ShowLimit(String) = Get "/limits/{name}", ReadCluster => api::LimitGroupView;
 
         /// Sets a limit group's concurrency limit, rate or delay.

@@ -71,7 +71,9 @@ impl CauseDetails {
             }
             FieldCause::Malformed { kind } => self.kind = variant_name(kind),
             FieldCause::NotAllowed { kind } => self.kind = variant_name(kind),
-            FieldCause::QueueOutOfScope { queue: name, .. } | FieldCause::UnknownBatchName { name } => {
+            FieldCause::QueueOutOfScope { queue: name, .. }
+            | FieldCause::UnknownBatchName { name }
+            | FieldCause::UnknownLimit { name } => {
                 self.name = Some(name.to_string());
             }
             FieldCause::UnknownJob { id } | FieldCause::ReplacedTooOften { id } => self.id = Some(id.0),

@@ -17,7 +17,8 @@ use super::settings::given;
 #[cfg(test)]
 use crate::openapi::schema;
 
-/// Changes to a limit group. At least one field is required, and an absent field leaves its setting unchanged.
+/// Changes to a limit group. At least one field is required, and an absent field leaves its setting unchanged. The
+/// last limit of a group stays until no live job names the group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[allow(clippy::option_option, reason = "absent leaves a setting unchanged, and null removes the setting")]
@@ -56,6 +57,9 @@ pub struct LimitGroupView {
     /// The application whose deploys own the group. Omitted if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub application: Option<Arc<str>>,
+    /// Whether a removed limit still applies, because live jobs name the group. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub removed: bool,
 }
 
 /// All limit groups.

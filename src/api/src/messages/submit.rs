@@ -2,7 +2,6 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     sync::Arc,
 };
 
@@ -352,8 +351,8 @@ pub struct SubmitResult {
     pub error: Option<ErrorBody>,
 }
 
-/// A limit that a spec requested for an existing group with another limit. A submission never changes such a group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+/// A limit that a spec requested for a group that has an operator's value or a stricter one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct LimitDifference {
@@ -362,16 +361,6 @@ pub struct LimitDifference {
     pub requested: String,
     /// The group's limit of the same type, or null if the group has no such limit.
     pub actual: Option<String>,
-}
-
-impl fmt::Display for LimitDifference {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { name, requested, actual } = self;
-        match actual {
-            Some(actual) => write!(f, "limit group '{name}' keeps its limit of {actual} instead of {requested}"),
-            None => write!(f, "limit group '{name}' already exists, so the limit of {requested} does not apply"),
-        }
-    }
 }
 
 impl From<Result<Submitted, Refusal>> for SubmitResult {

@@ -27,7 +27,7 @@ enum Limit {
     Rate(Rate),
 }
 
-/// Parses the entries of `limits`. A group can appear twice, with a concurrency limit and with a rate.
+/// Parses the entries of `limits`. A group can appear several times, and all of its limits apply.
 pub(super) fn parse(texts: &[Box<str>]) -> Result<LimitGroups, Refusal> {
     let entries = texts.iter().map(|text| parse_entry(text)).collect::<Result<Vec<_>, _>>()?;
     let without_rate = entries.iter().filter(|(_, limit)| matches!(limit, Limit::Concurrency(_)));
@@ -38,11 +38,7 @@ pub(super) fn parse(texts: &[Box<str>]) -> Result<LimitGroups, Refusal> {
         match limit {
             Limit::Concurrency(max) => groups.limits.push((name.into(), max)),
             Limit::Rate(rate) => {
-                if let Some(other) = groups.rates.insert(name.into(), rate).filter(|other| *other != rate) {
-                    let name = truncate_for_quote(name);
-                    let message = format!("expected one rate for the group '{name}', not both {other} and {rate}");
-                    return Err(Refusal::invalid("limits", message));
-                }
+                groups.rates.entry(name.into()).and_modify(|other| *other = other.within(rate)).or_insert(rate);
                 if listed.insert(name) {
                     groups.limits.push((name.into(), None));
                 }
@@ -102,8 +98,13 @@ mod tests {
     }
 
     #[test]
-    fn parse_invalid_or_conflicting_rate_fails() {
-        for texts in [&["a:0/s"][..], &["a:5/year"], &["a:x"], &["a:5/s", "a:6/s"]] {
+    fn parse_two_rates_keeps_the_stricter() {
+        assert_eq!(parsed(&["a:6/s", "a:5/s", "a:7/s"]).expect("valid limits").rates["a"].to_string(), "5/s");
+    }
+
+    #[test]
+    fn parse_invalid_rate_fails() {
+        for texts in [&["a:0/s"][..], &["a:5/year"], &["a:x"]] {
             assert!(parsed(texts).is_err(), "{texts:?}");
         }
     }

@@ -84,7 +84,7 @@ pub struct Spec {
     #[cfg_attr(test, schemars(range(min = 1, max = u32::MAX)))]
     pub max_fails: Option<u32>,
     /// Limit groups, as NAME, NAME:MAX or NAME:RATE, such as `smtp:3` and `smtp:5/s`. The last colon starts the limit.
-    /// A limit applies only if the group does not exist yet.
+    /// A bare NAME must have a limit already. An operator's value applies, or else the strictest that was submitted.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::LIMITS_PER_JOB_MAX), inner(length(min = 1))))]
     pub limits: Vec<Box<str>>,

@@ -120,8 +120,8 @@ pub struct JobArgs {
     /// low (10) or very-low (20) [default: 0]
     #[arg(help_heading = "Scheduling", long, short, value_parser = parse_priority, allow_hyphen_values = true)]
     pub(super) priority: Option<Priority>,
-    /// Add the job to a limit group. If the group is new, MAX sets its concurrency, as in `db:3`, and RATE sets its
-    /// rate, as in `smtp:5/s`, `smtp:100/min` or `smtp:20/10s`. Repeatable [default: none]
+    /// Add the job to a limit group, with a concurrency as in `db:3`, or a rate as in `smtp:5/s` or `smtp:20/10s`. A
+    /// value from `raftq limit set` wins, and otherwise the strictest. A bare NAME must exist. Repeatable [default: none]
     #[arg(help_heading = "Scheduling", long, value_name = "NAME[:MAX|:RATE]")]
     pub(super) limit: Vec<String>,
     /// Custom metadata as a JSON object or @FILE, up to 16 KiB [default: none]

@@ -139,9 +139,7 @@ impl SpecArgs {
     /// Returns the references to check after submission.
     pub fn references(&self) -> References {
         let job = &self.job;
-        let mut named = References { depends: job.depends.clone(), script: job.script(), ..References::default() };
-        named.add_limits(job.limit.iter().map(String::as_str));
-        named
+        References { depends: job.depends.clone(), script: job.script(), ..References::default() }
     }
 
     /// Returns the queue if the user specified one.

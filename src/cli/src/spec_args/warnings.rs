@@ -1,14 +1,10 @@
 //! Hints about submissions that are valid, but probably not what the user meant.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-};
+use std::{collections::BTreeMap, path::Path};
 
 use raftq_api::{
-    Depends, Field, FinalStatuses, JobRef, JobStatus, LimitListResponse,
-    endpoints::{JobListQuery, LimitListQuery, ListLimits},
-    near,
+    Depends, Field, FinalStatuses, JobRef, JobStatus,
+    endpoints::JobListQuery,
     spec::exec_args::{format_command_line, is_shell_builtin},
 };
 
@@ -26,8 +22,6 @@ use crate::{
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];
 const PROGRAMS_WITH_OPERATORS: &[&str] = &["expr", "test", "["];
-/// The maximum number of limit groups to look up, and to search for a name that resembles a missing group's name.
-const LIMITS_CHECKED_MAX: usize = 100;
 
 /// A hint if the program is a shell builtin, or if an argument is meant for a shell.
 pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
@@ -73,30 +67,23 @@ fn shell_command(command: &[String]) -> String {
 #[derive(Clone, Debug, Default)]
 pub struct References {
     pub depends: Vec<Depends>,
-    /// The limit groups that the submission uses but does not create.
-    pub limits: BTreeSet<Box<str>>,
     pub script: Option<Script>,
     /// A script with `--key` runs again after its groups have finished, so only an unknown group is a mistake.
     pub is_keyed: bool,
 }
 
 impl References {
-    /// Records limit groups. Skips the form `"etl:5"`, which creates the group.
-    pub fn add_limits<'l>(&mut self, limits: impl IntoIterator<Item = &'l str>) {
-        self.limits.extend(limits.into_iter().filter(|limit| !limit.contains(':')).map(Into::into));
-    }
-
     /// With `--strict`, rejects unknown names before the submission. Otherwise, [`Self::warn`] reports them afterward.
     pub async fn check_if_strict(&self, context: &CliContext) -> Result<(), CliError> {
         if !context.is_strict() {
             return Ok(());
         }
 
-        let groups = self.depends.iter().filter_map(dependency_group).map(|name| (NameKind::Group, name));
-        let names: Vec<_> = groups.chain(self.limits.iter().map(|name| (NameKind::Limit, &**name))).collect();
         // A name with a placeholder differs for each row of a table.
-        for (kind, name) in names.into_iter().filter(|(_, name)| !name.contains('{')) {
-            lookup::check(context, kind, name).await?;
+        let names: Vec<_> =
+            self.depends.iter().filter_map(dependency_group).filter(|name| !name.contains('{')).collect();
+        for name in names {
+            lookup::check(context, NameKind::Group, name).await?;
         }
         Ok(())
     }
@@ -129,30 +116,10 @@ impl References {
             remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
 
-        remarks.extend(self.missing_limit_warnings(context).await.unwrap_or_default());
         remarks.iter().for_each(|remark| context.output.note(remark));
         if let Some(script) = &self.script {
             script.warn_if_changed(context, id).await;
         }
-    }
-
-    /// Reads only the named limit groups, because a cluster can have one for each of its customers.
-    async fn missing_limit_warnings(&self, context: &CliContext) -> Result<Vec<String>, CliError> {
-        // The parameter is a comma-separated list.
-        let names = self.limits.iter().map(|name| &**name).filter(|name| !name.contains(','));
-        let names: Vec<&str> = names.take(LIMITS_CHECKED_MAX).collect();
-        if names.is_empty() {
-            return Ok(Vec::new());
-        }
-
-        let query = LimitListQuery { names: Some(names.join(",")), ..LimitListQuery::default() };
-        let mut known = context.request(ListLimits).query(&query).send().await?;
-
-        if context.output.is_terminal() && !limit_warnings(&names, &known).is_empty() {
-            let query = LimitListQuery { limit: Some(LIMITS_CHECKED_MAX), ..LimitListQuery::default() };
-            known.limits.extend(context.request(ListLimits).query(&query).send().await?.limits);
-        }
-        Ok(limit_warnings(&names, &known))
     }
 }
 
@@ -176,24 +143,6 @@ fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
         )),
         _ => None,
     }
-}
-
-fn limit_warnings(named: &[&str], known: &LimitListResponse) -> Vec<String> {
-    let known: Vec<&str> = known
-        .limits
-        .iter()
-        .filter(|limit| limit.max.is_some() || limit.rate.is_some())
-        .map(|limit| &*limit.name)
-        .collect();
-    let unknown = named.iter().filter(|name| !known.contains(name));
-    let remark = |name: &str| {
-        let suggestion = near(name, &known).map(|suggestion| format!("; did you mean {suggestion}?"));
-        format!(
-            "the limit group `{name}` does not exist, so it limits nothing; `raftq limit set {name} N` creates it{}",
-            suggestion.unwrap_or_default()
-        )
-    };
-    unknown.map(|name| remark(name)).collect()
 }
 
 fn group_warnings(job: &JobJson, groups: &[(&str, FinalStatuses)]) -> Vec<String> {
@@ -247,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn failed_jobs_and_unknown_limits_are_reported() {
+    fn failed_jobs_are_reported() {
         let awaited = |status: &str, accept| {
             dependency_warning(&sample(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
         };
@@ -257,16 +206,6 @@ mod tests {
         assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
         assert!(awaited("error", ended).contains("use -d 17:succeeded"));
         assert_eq!([awaited("running", ended), awaited("buried", errors), awaited("error", errors)], ["", "", ""]);
-
-        let mut named = References::default();
-        named.add_limits(["db", "dbb", "new:3"]);
-        let known = json!({ "limits": [{ "name": "db", "max": 2, "running": 0 }, { "name": "dbb", "max": null, "running": 0 }] });
-        let known: LimitListResponse = serde_json::from_value(known).expect("a list of limits");
-
-        let remarks = limit_warnings(&named.limits.iter().map(|name| &**name).collect::<Vec<_>>(), &known);
-        assert_eq!(remarks.len(), 1, "{remarks:?}");
-        assert!(remarks[0].contains("group `dbb` does not exist"), "{remarks:?}");
-        assert!(remarks[0].ends_with("did you mean `db`?"), "{remarks:?}");
     }
 
     #[test]

@@ -3,7 +3,6 @@
 mod group;
 mod handle;
 mod info;
-mod limit_warnings;
 mod list;
 mod new_job;
 mod results;
@@ -15,7 +14,6 @@ mod waiter;
 pub use group::{GroupInfo, GroupOutcome};
 pub use handle::{JobFailure, JobHandle, WaitError};
 pub use info::{JobInfo, JobStatus};
-pub(crate) use limit_warnings::LimitWarnings;
 pub use list::JobFilter;
 pub use new_job::{Kind, NewJob};
 pub use results::{JobOutcome, ResultError, Results};

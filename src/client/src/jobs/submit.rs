@@ -8,7 +8,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use raftq_api::{JobId, LimitDifference, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
+use raftq_api::{JobId, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
 use raftq_types::error_code::ErrorCode;
 use serde::Deserialize;
 use serde_json::{
@@ -76,8 +76,6 @@ struct ItemResult {
     /// Decoded separately, because a later version can add outcomes.
     #[serde(default)]
     outcome: Value,
-    #[serde(default)]
-    limit_differences: Vec<LimitDifference>,
     error: Option<ResponseError>,
 }
 
@@ -188,9 +186,6 @@ impl Client {
         call: EndpointCall<'_, SubmitJobs>,
     ) -> Result<Vec<Result<SubmitReceipt, ClientError>>, ClientError> {
         let response: SubmitResponse = call.fetch().await?;
-        for difference in response.results.iter().flat_map(|result| &result.limit_differences) {
-            self.shared.limit_warnings.log(difference);
-        }
         Ok(response.results.into_iter().map(ItemResult::into_result).collect())
     }
 }

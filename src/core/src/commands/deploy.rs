@@ -26,7 +26,7 @@ use crate::{
         queue_retention, schedule,
     },
     context::ApplyContext,
-    rows::LimitOwner,
+    rows::{LimitGroup, LimitOwner},
 };
 
 /// How many bytes of stored specs a deploy reads. Direct changes can enlarge an application's schedules beyond
@@ -186,7 +186,8 @@ fn plan_declared_limit(
     declared.rate.map_or(Ok(()), |rate| rate.check(&format!("limits.{name}")))?;
     check_owner(deploy, name, context.state.owners.of_limit(name).map(|owner| &owner.application))?;
 
-    let Some(group) = context.state.limits.get(name).filter(|group| group.is_defined()) else {
+    let Some(group) = context.state.limits.get(name).map(LimitGroup::without_removed).filter(LimitGroup::is_defined)
+    else {
         return Ok(DeployAction::Create);
     };
     let LimitChange { max, rate, .. } = limit_change(context, name, *declared);
@@ -263,7 +264,11 @@ fn apply_schedule(context: &mut ApplyContext, deploy: &Deploy, name: &Arc<str>, 
 fn apply_limit(context: &mut ApplyContext, deploy: &Deploy, name: &Arc<str>) {
     let declared = deploy.limits.get(name).copied();
     let change = limit_change(context, name, declared.unwrap_or_default());
-    limit::apply_change(context, name, &change);
+    if declared.is_some() {
+        limit::apply_change(context, name, &change);
+    } else {
+        limit::remove(context, name, &change);
+    }
     let owner = declared.map(|declared| LimitOwner { application: deploy.application.clone(), declared });
     context.state.owners.set_limit(&mut context.state.changes, name, owner);
 }

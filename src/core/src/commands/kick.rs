@@ -122,6 +122,7 @@ pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction)
         }
         FoundJob::Ended(job) => {
             let deps = check_revival(view, &job)?;
+            cardinality::check_revived_limits(view, &job)?;
             KickAction::Revive(job, deps)
         }
     };

@@ -26,6 +26,7 @@ impl State {
                 if self.shared.shapes.tenants_in(&shape.queue, limit).next().is_none() {
                     self.turns.unshare_limit(&mut self.changes, &shape.queue, limit);
                 }
+                self.complete_limit_removal(limit);
                 self.evict_limit_if_unused(limit);
             }
         }

@@ -17,6 +17,8 @@ pub struct LimitStatus {
     pub running: u32,
     /// The time until which a delay or the rate blocks the group.
     pub blocked_until: Option<WallMs>,
+    /// Whether a value applies only until no live job names the group.
+    pub is_removed: bool,
 }
 
 impl State {
@@ -24,7 +26,7 @@ impl State {
         let running = self.indexes.running(name);
         let Some(group) = self.limits.get(name) else { return LimitStatus { running, ..LimitStatus::default() } };
         let blocked_until = group.blocked_until().map(|until| self.to_wall_time(until));
-        LimitStatus { max: group.max, rate: group.rate, running, blocked_until }
+        LimitStatus { max: group.max, rate: group.rate, running, blocked_until, is_removed: group.is_removed() }
     }
 
     /// Returns the first `max` groups of [`Self::limits`] whose names sort after `after`.

@@ -62,7 +62,9 @@ pub use keys::RowKey;
 pub use meter::{Cost, Meter};
 pub use raftq_types::command::{StartFailureStreak, WorkerDetails};
 pub use scan::Scan;
-pub use scheduling::{GroupTotals, JobProfile, LimitGroup, PriorityTurn, ProfileTurn, Turn, UpgradeProgress};
+pub use scheduling::{
+    GroupTotals, JobProfile, LimitGroup, LimitSource, LimitSources, PriorityTurn, ProfileTurn, Turn, UpgradeProgress,
+};
 pub use typed::{PrefixedKey, ScanKey, TypedKey, TypedRows};
 pub use values::{GroupEntry, JobLogEntry, Removal, ScheduleOwnership, StoredKeyName, SubmittedSpec};
 pub use workers::{DepartedWorker, EXPOSES_THE_NODE, RegisteredWorker, WorkerOffer, WorkerRecord};
@@ -189,6 +191,8 @@ pub enum Row {
     /// Requires feature level 15.
     Lineage(Box<batches::Lineage>),
     BatchOwners(batches::BatchOwners),
+    /// Like [`Row::LimitGroup`], with the sources of its values. Requires feature level 16.
+    SourcedLimitGroup(Box<LimitGroup>, LimitSources),
 }
 
 impl Row {

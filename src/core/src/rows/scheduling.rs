@@ -20,6 +20,35 @@ pub struct LimitGroup {
     pub delayed_until: Option<ClusterMs>,
     /// Whether jobs created the group, which allows it to be evicted.
     pub is_implicit: bool,
+    /// The row stores the sources separately, and only if they are not the implied ones.
+    #[serde(skip)]
+    pub sources: LimitSources,
+}
+
+/// Who has decided each value of a limit group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LimitSources {
+    pub max: LimitSource,
+    pub rate: LimitSource,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LimitSource {
+    /// The strictest value that a job has requested, if any.
+    #[default]
+    Jobs,
+    /// The `limit` command or a deploy has set the value, possibly to unlimited. Jobs cannot change it.
+    Operator,
+    /// The value applies only until no live job names the group.
+    Removed,
+}
+
+impl LimitGroup {
+    /// Returns the sources of a group whose row has none.
+    pub(crate) fn implied_sources(&self) -> LimitSources {
+        let source = |is_set: bool| if is_set && !self.is_implicit { LimitSource::Operator } else { LimitSource::Jobs };
+        LimitSources { max: source(self.max.is_some()), rate: source(self.rate.is_some()) }
+    }
 }
 
 /// A position among the jobs of one priority: after the job with this ID, and then in the order of grants.

@@ -22,8 +22,8 @@ use raftq_types::{
 };
 
 use crate::rows::{
-    Counters, GroupTotals, KeyNameRecord, LimitGroup, LimitOwner, PriorityTurn, RetentionRecord, Row, SingleUseKey,
-    StoredResponse, Turn, TypedKey, UpgradeProgress,
+    Counters, GroupTotals, KeyNameRecord, LimitGroup, LimitOwner, LimitSources, PriorityTurn, RetentionRecord, Row,
+    SingleUseKey, StoredResponse, Turn, TypedKey, UpgradeProgress,
     batches::{Batch, BatchFailure, BatchId, BatchOwners, Lineage, Membership, ScheduleRun},
     keys,
     mailbox::{QueuedSignal, SignalSlots},
@@ -301,7 +301,10 @@ impl TypedKey for keys::Limit {
 
     fn encode(group: LimitGroup) -> Row {
         let has_only_max = group.rate.is_none() && group.delayed_until.is_none();
+        let sources = group.sources;
+        let group = LimitGroup { sources: LimitSources::default(), ..group };
         match group.max {
+            _ if sources != group.implied_sources() => Row::SourcedLimitGroup(Box::new(group), sources),
             Some(max) if has_only_max && group.is_implicit => Row::LimitOfJobs(max),
             Some(max) if has_only_max => Row::Limit(max),
             _ => Row::LimitGroup(Box::new(group)),
@@ -309,12 +312,14 @@ impl TypedKey for keys::Limit {
     }
 
     fn decode(row: Row) -> Option<LimitGroup> {
-        match row {
-            Row::Limit(max) => Some(LimitGroup { max: Some(max), ..LimitGroup::default() }),
-            Row::LimitOfJobs(max) => Some(LimitGroup { max: Some(max), is_implicit: true, ..LimitGroup::default() }),
-            Row::LimitGroup(group) => Some(*group),
-            _ => None,
-        }
+        let group = match row {
+            Row::Limit(max) => LimitGroup { max: Some(max), ..LimitGroup::default() },
+            Row::LimitOfJobs(max) => LimitGroup { max: Some(max), is_implicit: true, ..LimitGroup::default() },
+            Row::LimitGroup(group) => *group,
+            Row::SourcedLimitGroup(group, sources) => return Some(LimitGroup { sources, ..*group }),
+            _ => return None,
+        };
+        Some(LimitGroup { sources: group.implied_sources(), ..group })
     }
 }
 

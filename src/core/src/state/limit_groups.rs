@@ -5,10 +5,10 @@ use std::{
     sync::Arc,
 };
 
-use raftq_types::ids::ClusterMs;
+use raftq_types::{ids::ClusterMs, rate::RateWindow};
 
 use crate::{
-    rows::{LimitGroup, RowReader, TypedRows, keys},
+    rows::{LimitGroup, LimitSource, RowReader, TypedRows, keys},
     state::State,
 };
 
@@ -27,6 +27,24 @@ impl LimitGroup {
     /// Returns whether the group has a concurrency limit or a rate. Otherwise, the group exists only for its delay.
     pub fn is_defined(&self) -> bool {
         self.max.is_some() || self.rate.is_some()
+    }
+
+    /// Returns whether a value applies only until no live job names the group.
+    pub fn is_removed(&self) -> bool {
+        self.sources.max == LimitSource::Removed || self.sources.rate == LimitSource::Removed
+    }
+
+    /// Returns the group without its removed values.
+    pub(crate) fn without_removed(&self) -> Self {
+        let mut group = self.clone();
+        if self.sources.max == LimitSource::Removed {
+            (group.max, group.sources.max) = (None, LimitSource::Jobs);
+        }
+        if self.sources.rate == LimitSource::Removed {
+            (group.rate, group.sources.rate, group.window) = (None, LimitSource::Jobs, RateWindow::default());
+        }
+        group.is_implicit |= !group.is_defined();
+        group
     }
 
     /// Returns how many more claims the delay and the rate allow, or `None` if neither applies.
@@ -114,6 +132,9 @@ impl State {
         let before = self.limits.remove(name);
         let mut group = before.clone().unwrap_or_default();
         edit(&mut group);
+        if !self.rules().jobs_keep_their_limits || !group.is_defined() {
+            group.sources = group.implied_sources();
+        }
 
         let after = (group.is_defined() || group.delayed_until.is_some()).then_some(group);
         if after != before {
@@ -125,6 +146,13 @@ impl State {
             self.limits.insert(name.clone(), group);
         } else if self.limits.used_at.remove(name).is_some() {
             self.changes.delete(keys::LimitUsedAt(name.clone()));
+        }
+    }
+
+    /// Drops the removed values of a limit group, unless a live job names the group.
+    pub(crate) fn complete_limit_removal(&mut self, name: &Arc<str>) {
+        if self.limits.get(name).is_some_and(LimitGroup::is_removed) && self.shared.shapes.count_with_limit(name) == 0 {
+            self.edit_limit(name, |group| *group = group.without_removed());
         }
     }
 

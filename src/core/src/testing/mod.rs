@@ -17,6 +17,8 @@ mod halting;
 #[cfg(test)]
 mod leader;
 #[cfg(test)]
+mod limit_groups;
+#[cfg(test)]
 mod lost_jobs;
 mod memory;
 #[cfg(test)]

@@ -39,7 +39,7 @@ fn grant(replica: &mut TestReplica, claim: Claim) -> Vec<(u64, bool)> {
 
 #[test]
 fn prefetch_claims_only_jobs_that_block_no_others() {
-    for held_back in ["ram=5", "limits=g", "rerun_on_loss=false"] {
+    for held_back in ["ram=5", "limits=g:9", "rerun_on_loss=false"] {
         let mut replica = TestReplica::default();
         submit(&mut replica, &["", "", held_back, "", ""]);
         assert_eq!(claim(&mut replica, 1, 8), [(1, false), (2, true)], "{held_back}");

@@ -94,7 +94,7 @@ fn spec_at_every_limit_is_accepted() {
     let depends = vec!["0:1"; limits::DEPENDS_MAX].join(",");
     let name = text(limits::NAME_BYTES_MAX);
     let largest = format!(
-        "ops={ops} depends={depends} queue={} name={name} unique={name} groups={name} limits={name} comment={} \
+        "ops={ops} depends={depends} queue={} name={name} unique={name} groups={name} limits={name}:1 comment={} \
          lease={LEASE_MS_MAX} delay={} priority={} retries={} cores={} ram={} disk={} time={}",
         "q".repeat(limits::QUEUE_NAME_BYTES_MAX),
         text(limits::TEXT_BYTES_MAX),

@@ -78,6 +78,10 @@ pub enum FieldCause {
     ReplacedTooOften {
         id: JobId,
     },
+    /// A job names a limit group without a limit, and the group has none.
+    UnknownLimit {
+        name: Box<str>,
+    },
 }
 
 /// Why the current state rules out a valid request.

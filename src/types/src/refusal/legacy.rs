@@ -96,6 +96,7 @@ texts!(FieldCause {
     UnknownEnvironment => "is not kept any more; send it again",
     UnknownJob { id } => "there is no job {id}",
     ReplacedTooOften { id } => "job {id} was replaced too often; depend on the job that has its place now",
+    UnknownLimit { name } => "there is no limit group {name}",
     UnknownBatchName { name } => "no job of this batch says \"as\": \"{name}\"",
     BeforeBatch { distance } => "-{distance} points before the first job of this batch",
     DependencyRejected { position } => "job {position} of the batch, for which it waits, is refused",

@@ -125,6 +125,9 @@ fn describe_field(cause: &FieldCause) -> String {
         FieldCause::ReplacedTooOften { id } => {
             format!("job {id} has been replaced too many times to follow; depend on the current job instead")
         }
+        FieldCause::UnknownLimit { name } => format!(
+            "there is no limit group `{name}`; give it a limit, as in `{name}:4`, or create it with `raftq limit set`"
+        ),
         FieldCause::UnknownBatchName { name } => format!("no job in this batch has \"as\": \"{name}\""),
         FieldCause::BeforeBatch { distance } => format!("-{distance} points before the first job of this batch"),
         FieldCause::DependencyRejected { position } => {

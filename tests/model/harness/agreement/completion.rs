@@ -53,7 +53,7 @@ impl Pair {
             let queue = (!queue.is_empty()).then(|| queue.clone());
             Command::Pause { queue, paused: false }
         });
-        let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: Some(0) };
+        let change = LimitChange { max: Some(Some(u32::MAX)), rate: Some(None), delay_ms: Some(0) };
         let unlimit = self.model.limits.keys().map(|name| Command::EditLimit { name: name.clone(), change });
         let kill = Command::Cancel { ids: self.ids(Status::Canceling), how: CancelHow::Kill, reason: None };
         let policy = PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() };

@@ -2,7 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_core::rows::{Counters, LimitGroup, Row, RowKey, WorkerDetails, WorkerRecord, search::SearchTerm};
+use raftq_core::rows::{
+    Counters, LimitGroup, LimitSource, Row, RowKey, WorkerDetails, WorkerRecord, search::SearchTerm,
+};
 use raftq_types::{
     applied::EntryPosition,
     command::WorkerCapabilities,
@@ -226,11 +228,16 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
 }
 
 fn limit_row(group: &reference::LimitGroup) -> Row {
-    let reference::LimitGroup { max, rate, window, delayed_until, is_implicit } = group.clone();
+    let reference::LimitGroup { max, rate, window, delayed_until, is_implicit, sources } = group.clone();
+    let stored = Box::new(LimitGroup { max, rate, window, delayed_until, is_implicit, ..LimitGroup::default() });
+    let implied = |is_set: bool| if is_set && !is_implicit { LimitSource::Operator } else { LimitSource::Jobs };
     match (max, rate, delayed_until) {
+        _ if (sources.max, sources.rate) != (implied(max.is_some()), implied(rate.is_some())) => {
+            Row::SourcedLimitGroup(stored, sources)
+        }
         (Some(max), None, None) if is_implicit => Row::LimitOfJobs(max),
         (Some(max), None, None) => Row::Limit(max),
-        _ => Row::LimitGroup(Box::new(LimitGroup { max, rate, window, delayed_until, is_implicit })),
+        _ => Row::LimitGroup(stored),
     }
 }
 

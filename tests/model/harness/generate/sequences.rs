@@ -137,7 +137,7 @@ pub fn starvation() -> BoxedStrategy<[Requests; 2]> {
 pub fn limit_starvation() -> BoxedStrategy<[Requests; 2]> {
     let with_limit = |(key, step)| match step {
         Step::Submit { specs, atomic, once } => {
-            let specs = specs.into_iter().map(|spec| SpecSeed { limit: Some((0, None)), needs: None, ..spec });
+            let specs = specs.into_iter().map(|spec| SpecSeed { limit: Some((0, Some(1))), needs: None, ..spec });
             (key, Step::Submit { specs: specs.collect(), atomic, once })
         }
         step => (key, step),

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use raftq_core::rows::{LimitSource, LimitSources};
 use raftq_types::{
     applied::CommandResponse,
     command::LimitChange,
@@ -26,11 +27,28 @@ pub struct LimitGroup {
     pub delayed_until: Option<ClusterMs>,
     /// Whether the group can be evicted, because no operator has set it and no job relies on it.
     pub is_implicit: bool,
+    pub sources: LimitSources,
 }
 
 impl LimitGroup {
     fn is_defined(&self) -> bool {
         self.max.is_some() || self.rate.is_some()
+    }
+
+    fn is_removed(&self) -> bool {
+        [self.sources.max, self.sources.rate].contains(&LimitSource::Removed)
+    }
+
+    fn drop_removed(&mut self) {
+        if self.sources.max == LimitSource::Removed {
+            (self.max, self.sources.max) = (None, LimitSource::Jobs);
+        }
+        if self.sources.rate == LimitSource::Removed {
+            (self.rate, self.sources.rate, self.window) = (None, LimitSource::Jobs, RateWindow::default());
+        }
+        if !self.is_defined() {
+            (self.is_implicit, self.sources) = (true, LimitSources::default());
+        }
     }
 
     pub(super) fn blocked_until(&self) -> Option<ClusterMs> {
@@ -66,34 +84,79 @@ impl Model {
         }
 
         let now = self.now.cluster;
+        let is_named = self.live().any(|job| job.is_limited_by(name));
         let group = self.limits.entry(name.clone()).or_default();
-        let visible = |group: &LimitGroup| (group.max, group.rate, group.blocked_until().map(|until| until.max(now)));
+        let visible = |group: &LimitGroup| {
+            (group.max, group.rate, group.is_removed(), group.blocked_until().map(|until| until.max(now)))
+        };
         let before = visible(group);
 
-        (group.max, group.rate) = (change.max.unwrap_or(group.max), change.rate.unwrap_or(group.rate));
+        // A change that would leave no limit only marks the values, which stay for the group's live jobs.
+        let mut kept = group.clone();
+        kept.drop_removed();
+        let is_removal = (change.max.unwrap_or(kept.max), change.rate.unwrap_or(kept.rate)) == (None, None);
+        let source = |has_value| match (is_removal, has_value) {
+            (false, _) => LimitSource::Operator,
+            (true, true) => LimitSource::Removed,
+            (true, false) => LimitSource::Jobs,
+        };
+        group.sources.max = change.max.map_or(group.sources.max, |_| source(group.max.is_some()));
+        group.sources.rate = change.rate.map_or(group.sources.rate, |_| source(group.rate.is_some()));
+        if !is_removal {
+            (group.max, group.rate) = (change.max.unwrap_or(group.max), change.rate.unwrap_or(group.rate));
+        }
         if group.rate.is_none() {
             group.window = RateWindow::default();
         }
         group.delayed_until = change.delay_ms.map(|ms| now.after(ms)).or(group.delayed_until);
         group.expire(now);
         // A delay does not protect a group from eviction.
-        group.is_implicit = !group.is_defined() || (group.is_implicit && change.max.is_none() && change.rate.is_none());
+        let pins = !is_removal && (change.max.is_some() || change.rate.is_some());
+        group.is_implicit = !group.is_defined() || (group.is_implicit && !pins);
+        if !is_named {
+            group.drop_removed();
+        }
 
         self.effects.settings |= visible(group) != before;
         self.drop_empty_limits();
         Ok(CommandResponse::Done)
     }
 
-    /// A job can define a group, but never changes a defined group.
+    /// Every group of a job needs a limit, which the job itself or an `earlier` job of its batch can declare.
+    pub(super) fn check_limits(&self, spec: &Spec, earlier: &[&Spec]) -> Result<(), Refusal> {
+        self.undefined_limit(spec, earlier).map_or(Ok(()), |_| Err(invalid("limits")))
+    }
+
+    pub(super) fn undefined_limit(&self, spec: &Spec, earlier: &[&Spec]) -> Option<Box<str>> {
+        let is_defined = |name: &Arc<str>| {
+            self.limits.get(name).is_some_and(LimitGroup::is_defined)
+                || earlier.iter().chain([&spec]).any(|other| declares(other, name))
+        };
+        spec.limits.iter().find(|(name, _)| !is_defined(name)).map(|(name, _)| (&**name).into())
+    }
+
+    /// A job tightens each value that no operator has set.
     pub(super) fn create_limits(&mut self, spec: &Spec) {
         for (name, max) in &spec.limits {
             let group = self.limits.entry(name.clone()).or_default();
-            let rate = spec.rates.get(name).copied();
-            match (group.is_defined(), max.is_some() || rate.is_some()) {
-                (false, true) => (group.max, group.rate, group.is_implicit) = (*max, rate, true),
-                (true, false) => group.is_implicit = false,
-                _ => {}
+            group.is_implicit = !group.is_defined() || (group.is_implicit && declares(spec, name));
+            if let Some(max) = max.filter(|_| group.sources.max != LimitSource::Operator) {
+                group.max = Some(group.max.map_or(max, |old| old.min(max)));
             }
+            if let Some(rate) = spec.rates.get(name).filter(|_| group.sources.rate != LimitSource::Operator) {
+                group.rate = Some(group.rate.map_or(*rate, |old| old.within(*rate)));
+            }
+            if !group.is_defined() && !declares(spec, name) {
+                (group.max, group.sources.max) = (Some(0), LimitSource::Removed);
+            }
+        }
+    }
+
+    /// After each request, the removed values of the groups without live jobs disappear.
+    pub(super) fn complete_limit_removals(&mut self) {
+        let named: BTreeSet<Arc<str>> = self.live().flat_map(Job::limit_groups).cloned().collect();
+        for (_, group) in self.limits.iter_mut().filter(|(name, _)| !named.contains(*name)) {
+            group.drop_removed();
         }
         self.drop_empty_limits();
     }
@@ -157,4 +220,8 @@ impl Model {
     pub(super) fn holders<'a>(&'a self, group: &'a str) -> impl Iterator<Item = &'a Job> {
         self.jobs.values().filter(move |job| job.leased_op().is_some() && job.is_limited_by(group))
     }
+}
+
+fn declares(spec: &Spec, group: &Arc<str>) -> bool {
+    spec.rates.contains_key(group) || spec.limits.iter().any(|(name, max)| name == group && max.is_some())
 }

@@ -158,6 +158,7 @@ impl Model {
         let answer = self.verb(command);
         self.wake_all();
         self.update_tenants();
+        self.complete_limit_removals();
         answer
     }
 

@@ -77,6 +77,9 @@ impl Model {
         if self.would_end_again(id) {
             return Err(conflict());
         }
+        if was_final {
+            self.check_limits(&job.spec, &[])?;
+        }
 
         let depends = self.refreshed_dependencies(id);
         let start = self.start_after_kick(job);
@@ -329,7 +332,7 @@ impl Model {
 
         match self.holder_of(new.unique.as_ref()).filter(|_| new.unique != job.spec.unique) {
             Some(holder) if holder != id => Err(conflict()),
-            _ => Ok(()),
+            _ => self.check_limits(new, &[]),
         }
     }
 }

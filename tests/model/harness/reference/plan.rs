@@ -70,11 +70,13 @@ impl Model {
         let spec = job.clone()?;
         let replaces = |spec: &Spec| self.holder_of(spec.unique.as_ref()).is_some_and(|id| replaced.contains(&id));
         let policy = spec.on_conflict.unwrap_or(default);
+        let applied: Vec<&Spec> = earlier.iter().flatten().filter_map(applied_spec).collect();
         let holder = self.holder_of(spec.unique.as_ref()).filter(|_| !replaces(&spec));
         if let Some(id) = holder.filter(|id| self.jobs[id].blocks(&spec, policy)) {
             self.check_same_work(id, &spec, policy)?;
             if policy == OnConflict::Replace {
                 self.check_edit(id, &self.jobs[&id].replacement(&spec)?)?;
+                self.check_limits(&spec, &applied)?;
             }
             return Ok(Plan::Existing(spec, id));
         }
@@ -88,6 +90,7 @@ impl Model {
             self.check_same_tenant_and_kind(other, &spec)?;
             if spec.on_conflict == Some(OnConflict::Replace) {
                 check_duplicate(other, &spec)?;
+                self.check_limits(&spec, &applied)?;
             }
             return Ok(Plan::Duplicate(spec, first));
         }
@@ -111,7 +114,19 @@ impl Model {
         if self.live().count() as u64 + self.reserved() + new >= limit && !replaces(&spec) {
             return Err(Refusal::QueueFull { limit });
         }
+        self.check_limits(&spec, &applied)?;
         Ok(Plan::New(spec, targets))
+    }
+}
+
+/// Returns the spec of a plan that creates a job or replaces one.
+fn applied_spec(plan: &Plan) -> Option<&Spec> {
+    match plan {
+        Plan::New(spec, _) => Some(spec),
+        Plan::Existing(spec, _) | Plan::Duplicate(spec, _) => {
+            (spec.on_conflict == Some(OnConflict::Replace)).then_some(&**spec)
+        }
+        Plan::Done(..) => None,
     }
 }
 

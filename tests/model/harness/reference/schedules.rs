@@ -8,7 +8,7 @@ use raftq_types::{
     ids::{Index, JobId, WallMs},
     job::{OnConflict, Reason, Spec, StartTime, Status, Suspension},
     notice::FailureNotice,
-    refusal::Refusal,
+    refusal::{FieldCause, Refusal},
     schedule::{NextSlot, Overlap, SlotOutcome, Taken, TakenSpan, Timing},
 };
 
@@ -168,7 +168,11 @@ impl Model {
                 match self.submit_for(name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
                     Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
                     Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
-                    Err(refusal) => SlotOutcome::Refused(refusal),
+                    // The schedule stores the rejection, so the model must state its cause.
+                    Err(refusal) => SlotOutcome::Refused(match self.undefined_limit(&schedule.definition.spec, &[]) {
+                        Some(name) if refusal == invalid("limits") => FieldCause::UnknownLimit { name }.at("limits"),
+                        _ => refusal,
+                    }),
                 }
             }
         };

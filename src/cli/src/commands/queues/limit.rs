@@ -35,7 +35,7 @@ pub enum LimitVerb {
     /// Create or change a limit group
     #[command(alias = "create", after_help = "Examples:\n  raftq limit set db 2\n  raftq limit set smtp --rate 100/m")]
     Set(LimitSetArgs),
-    /// Delete a limit group's concurrency limit and its rate
+    /// Delete a limit group's concurrency limit and its rate, as soon as no unfinished job names the group
     #[command(after_help = "Examples:\n  raftq limit delete db")]
     Delete {
         /// Name of the limit group
@@ -170,7 +170,8 @@ fn group_row(group: &LimitGroupView, now: u64) -> Vec<Cell> {
         None => None,
     };
     let owner = group.application.as_ref().map(|name| format!("deployed by {name}"));
-    let notes: Vec<String> = availability.into_iter().chain(owner).collect();
+    let removal = group.removed.then(|| "removed once its jobs have finished".to_owned());
+    let notes: Vec<String> = availability.into_iter().chain(owner).chain(removal).collect();
 
     vec![
         Cell::from(&*group.name),

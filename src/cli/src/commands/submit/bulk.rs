@@ -391,7 +391,6 @@ impl<'p> BatchReader<'p> {
             let text = match &job.parsed {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
-                    self.references.add_limits(spec.limits.iter().map(|limit| &**limit));
                     self.groups.add(spec);
                     let mut linked = self.links.resolve(spec, lines.len());
 

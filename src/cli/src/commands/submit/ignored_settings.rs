@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq_api::{LimitDifference, SubmitAnswer, SubmitResult};
+use raftq_api::{SubmitAnswer, SubmitResult};
 
 /// The settings of a submission that had no effect.
 #[derive(Default)]
@@ -11,16 +11,12 @@ pub struct IgnoredSettings {
     jobs: BTreeMap<Vec<Box<str>>, Vec<u64>>,
     /// The existing jobs that have failed, and that the submission did not retry.
     failed_holders: BTreeSet<u64>,
-    /// The warnings that each request would repeat, such as about limit groups that already have other limits.
+    /// The warnings that each request would repeat.
     messages: BTreeSet<String>,
 }
 
 impl IgnoredSettings {
     pub fn add(&mut self, result: &SubmitResult) {
-        let warning = |difference: &LimitDifference| {
-            format!("{difference}; to change it, use `raftq limit set {}`", difference.name)
-        };
-        self.messages.extend(result.limit_differences.iter().map(warning));
         if let Some(id) = result.id.filter(|_| !result.differs.is_empty()) {
             self.jobs.entry(result.differs.clone()).or_default().push(id.0);
         }

@@ -5,6 +5,9 @@
 //! group without live jobs is evicted when there are too many groups. The next submitted or kicked job that needs the
 //! group recreates it. A group is never evicted if an operator set its limit, or if a job relies on the group by
 //! referring to it without a limit.
+//!
+//! No job runs without its limits. A job cannot name a group that has no limit, and a removed limit stays until no live
+//! job names it. An operator's value always applies, and otherwise the strictest value that a job has requested.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -13,11 +16,16 @@ use raftq_types::{
     command::LimitChange,
     job::{JobShape, Spec},
     limits,
-    rate::RateWindow,
-    refusal::{Constraint, Refusal},
+    rate::{Rate, RateWindow},
+    refusal::{Constraint, FieldCause, Refusal},
 };
 
-use crate::{context::ApplyContext, migrate::replay, rows::LimitGroup, state::State};
+use crate::{
+    context::ApplyContext,
+    migrate::replay,
+    rows::{LimitGroup, LimitSource},
+    state::State,
+};
 
 pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
     if !context.state.rules().unbounded_classes && change.max.flatten().is_some() {
@@ -30,13 +38,29 @@ pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
     CommandResponse::Done
 }
 
-/// Applies a change that has been checked.
+/// Applies a change that has been checked. A change that would leave the group without a limit is a removal.
 pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) {
+    let kept = context.state.limits.get(name).map(LimitGroup::without_removed).unwrap_or_default();
+    let is_removal = change.max.unwrap_or(kept.max).is_none() && change.rate.unwrap_or(kept.rate).is_none();
+    edit(context, name, change, is_removal);
+}
+
+/// Removes the values that `change` names.
+pub fn remove(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) {
+    edit(context, name, change, true);
+}
+
+fn edit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange, is_removal: bool) {
     let before = context.state.limit(name);
     let now = context.now();
+    let is_removal = is_removal && context.state.rules().jobs_keep_their_limits;
     context.state.edit_limit(name, |group| {
-        group.max = change.max.unwrap_or(group.max);
-        group.rate = change.rate.unwrap_or(group.rate);
+        if let Some(max) = change.max {
+            (group.max, group.sources.max) = changed_value(group.max, max, is_removal);
+        }
+        if let Some(rate) = change.rate {
+            (group.rate, group.sources.rate) = changed_value(group.rate, rate, is_removal);
+        }
         if group.rate.is_none() {
             group.window = RateWindow::default();
         }
@@ -47,12 +71,22 @@ pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
         // No tick expires old claims during a delay, and a shorter period also makes claims obsolete.
         group.expire(now);
         // A group that exists only for a delay is removed automatically, because a delay does not pin a group.
-        group.is_implicit = !group.is_defined() || (group.is_implicit && (change.max, change.rate) == (None, None));
+        let pins = !is_removal && (change.max, change.rate) != (None, None);
+        group.is_implicit = !group.is_defined() || (group.is_implicit && !pins);
     });
+    context.state.complete_limit_removal(name);
 
     if context.state.limit(name) != before {
         context.wake_limit(name);
         context.emit(Effect::SettingsChanged);
+    }
+}
+
+fn changed_value<T>(old: Option<T>, new: Option<T>, is_removal: bool) -> (Option<T>, LimitSource) {
+    match old {
+        _ if !is_removal => (new, LimitSource::Operator),
+        Some(_) => (old, LimitSource::Removed),
+        None => (None, LimitSource::Jobs),
     }
 }
 
@@ -74,24 +108,50 @@ pub fn explicit_groups_max(state: &State) -> usize {
     limits::LIMIT_GROUPS_MAX * if state.rules().operators_have_own_limit_quota { 2 } else { 1 }
 }
 
-/// Creates the groups that a spec declares, and protects the groups that the spec only refers to from eviction. The
-/// limits of an existing group are never changed.
+/// Returns the groups for which a spec requests a concurrency limit or a rate.
+pub fn declared_groups(spec: &Spec) -> impl Iterator<Item = &Arc<str>> {
+    spec.limits.iter().filter(|(_, max)| max.is_some()).map(|(name, _)| name).chain(spec.rates.keys())
+}
+
+/// Rejects a spec that names a group without a limit. The earlier jobs of its batch will define the `planned` groups.
+pub fn check_defined(state: &State, spec: &Spec, planned: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
+    let is_defined = |name: &Arc<str>| {
+        state.limits.get(name).is_some_and(LimitGroup::is_defined)
+            || planned.contains(name)
+            || declared_groups(spec).any(|declared| declared == name)
+    };
+    match spec.limits.iter().find(|(name, _)| state.rules().jobs_keep_their_limits && !is_defined(name)) {
+        Some((name, _)) => Err(FieldCause::UnknownLimit { name: (&**name).into() }.at("limits")),
+        None => Ok(()),
+    }
+}
+
+/// Creates or tightens the groups that a spec declares, and protects the groups that the spec only refers to from
+/// eviction.
 pub fn create_for_spec(state: &mut State, spec: &Spec) {
-    let is_implicit = state.rules().unused_groups_are_evicted;
+    if !state.rules().jobs_keep_their_limits {
+        return replay::cardinality::create_limit_groups(state, spec);
+    }
+
     for (name, max) in &spec.limits {
         let rate = spec.rates.get(name).copied();
-        let existing = state.limits.get(name).filter(|group| group.is_defined());
-        match (existing, max.is_some() || rate.is_some()) {
-            (None, true) => {
-                // A spec that declares both a concurrency limit and a rate lists the group twice.
-                let max = spec.limits.iter().filter(|(other, _)| other == name).find_map(|(_, max)| *max);
-                state.edit_limit(name, |group| (group.max, group.rate, group.is_implicit) = (max, rate, is_implicit));
+        let is_reference = declared_groups(spec).all(|declared| declared != name);
+        let pins = is_reference && state.limits.explicit_count() < limits::LIMIT_GROUPS_MAX;
+
+        state.edit_limit(name, |group| {
+            group.is_implicit = !group.is_defined() || (group.is_implicit && !pins);
+            if group.sources.max != LimitSource::Operator {
+                group.max = group.max.into_iter().chain(*max).min();
             }
-            (Some(group), false) if group.is_implicit && state.limits.explicit_count() < limits::LIMIT_GROUPS_MAX => {
-                state.edit_limit(name, |group| group.is_implicit = false);
+            if group.sources.rate != LimitSource::Operator {
+                group.rate = group.rate.into_iter().chain(rate).reduce(Rate::within);
             }
-            _ => {}
-        }
+
+            // The job that was planned to define the group has been rejected with a dependency, so this job must wait.
+            if is_reference && !group.is_defined() {
+                (group.max, group.sources.max) = (Some(0), LimitSource::Removed);
+            }
+        });
     }
 }
 

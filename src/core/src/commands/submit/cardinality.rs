@@ -11,7 +11,13 @@ use raftq_types::{
     refusal::{ClusterLimit, Refusal, StateCause},
 };
 
-use crate::{commands::admin::limit, context::ApplyContext, migrate::replay, rows::keys, state::State};
+use crate::{
+    commands::admin::limit,
+    context::{ApplyContext, view::RequestView},
+    migrate::replay,
+    rows::keys,
+    state::State,
+};
 
 /// The queues, shapes and groups that one batch would create.
 #[derive(Default)]
@@ -19,11 +25,14 @@ pub struct NewNames {
     queues: BTreeSet<Arc<str>>,
     shapes: BTreeSet<Arc<JobShape>>,
     limits: BTreeSet<Arc<str>>,
+    /// The limit groups that later jobs can name without a limit.
+    declared_limits: BTreeSet<Arc<str>>,
     resource_groups: BTreeSet<Arc<str>>,
 }
 
 impl NewNames {
-    /// Adds the names that a job would create, or rejects the job if that would exceed a limit.
+    /// Adds the names that a job would create, or rejects the job if that would exceed a limit or if the job names an
+    /// undefined limit group.
     pub fn add(&mut self, state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Result<(), Refusal> {
         let queue = state.indexes.queue_index(&spec.queue).is_none().then_some(&spec.queue);
         let existing = state.indexes.queues().len();
@@ -38,6 +47,7 @@ impl NewNames {
 
         let limit_groups = new_limits(state, spec);
         check_limits(state, &self.limits, &limit_groups)?;
+        limit::check_defined(state, spec, &self.declared_limits)?;
 
         let group = shape.resource_group.as_ref().filter(|group| !state.learned.contains_key(*group));
         let existing = state.learned.len();
@@ -48,6 +58,7 @@ impl NewNames {
         self.queues.extend(queue.cloned());
         self.shapes.extend(new_shape.cloned());
         self.limits.extend(limit_groups);
+        self.declared_limits.extend(limit::declared_groups(spec).cloned());
         self.resource_groups.extend(group.cloned());
         Ok(())
     }
@@ -113,6 +124,14 @@ fn evict_resource_groups(context: &mut ApplyContext, jobs: &[BatchItem]) {
             context.count_group_search(resource_groups);
         }
     }
+}
+
+/// Rejects the revival of a finished job that relies on a limit group that has been removed since.
+pub fn check_revived_limits(view: RequestView, job: &Job) -> Result<(), Refusal> {
+    if job.limits().is_empty() || !view.state.rules().jobs_keep_their_limits {
+        return Ok(());
+    }
+    view.spec(job.id).map_or(Ok(()), |spec| limit::check_defined(view.state, &spec, &BTreeSet::new()))
 }
 
 /// Recreates the limit groups of a finished job that is revived. The groups may have been evicted since the job

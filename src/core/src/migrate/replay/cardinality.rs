@@ -1,8 +1,9 @@
-//! The cluster-wide caps on shapes and limit groups before feature level 11.
+//! The cluster-wide caps on shapes and limit groups before feature level 11, and how jobs create limit groups before
+//! level 16.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_types::{command::BatchItem, limits};
+use raftq_types::{command::BatchItem, job::Spec, limits};
 
 use crate::{context::ApplyContext, rows::LimitGroup, state::State};
 
@@ -34,4 +35,24 @@ pub fn evict_limit_groups(state: &mut State, named: &BTreeSet<&Arc<str>>) -> boo
         state.edit_limit(&name, |group| *group = LimitGroup::default());
     }
     true
+}
+
+/// Before feature level 16, a spec only creates the groups that it declares, and pins those that it refers to.
+pub fn create_limit_groups(state: &mut State, spec: &Spec) {
+    let is_implicit = state.rules().unused_groups_are_evicted;
+    for (name, max) in &spec.limits {
+        let rate = spec.rates.get(name).copied();
+        let existing = state.limits.get(name).filter(|group| group.is_defined());
+        match (existing, max.is_some() || rate.is_some()) {
+            (None, true) => {
+                // A spec that declares both a concurrency limit and a rate lists the group twice.
+                let max = spec.limits.iter().filter(|(other, _)| other == name).find_map(|(_, max)| *max);
+                state.edit_limit(name, |group| (group.max, group.rate, group.is_implicit) = (max, rate, is_implicit));
+            }
+            (Some(group), false) if group.is_implicit && state.limits.explicit_count() < limits::LIMIT_GROUPS_MAX => {
+                state.edit_limit(name, |group| group.is_implicit = false);
+            }
+            _ => {}
+        }
+    }
 }

@@ -11,18 +11,17 @@ use super::*;
 use crate::rows::{Row, RowKey, RowReader};
 
 #[test]
-fn submission_creates_global_limit_but_changes_none() {
+fn submission_tightens_global_limit_unless_an_operator_has_set_it() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
-
-    // This job refers to the group first, without a limit.
-    apply_command(&mut replica, submission_of(Spec { limits: vec![("db".into(), None)], ..spec("prod") }));
+    apply_command(&mut replica, submission_of(Spec { limits: vec![("db".into(), Some(3))], ..spec("prod") }));
+    apply_command(&mut replica, Command::Limit { name: "set".into(), max: Some(20) });
 
     for max in [1, 5] {
-        let limits = vec![("db".into(), Some(max))];
+        let limits = vec![("db".into(), Some(max)), ("set".into(), Some(max))];
         submitted(by(&mut replica, "aaaaaaaa", submission_of(Spec { limits, ..spec("build") })));
-        assert_eq!(replica.state.limit("db").max, Some(1));
+        assert_eq!(["db", "set"].map(|name| replica.state.limit(name).max), [Some(1), Some(20)]);
     }
 
     assert!(claim(&mut replica, "wwwwwwww", "build").expect("the queue is in scope").is_some());

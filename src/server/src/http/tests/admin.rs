@@ -124,7 +124,7 @@ async fn setting_retry_returns_original_value() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn set_limit_to_zero_blocks_its_jobs_until_it_is_removed() {
+async fn set_limit_to_zero_blocks_its_jobs_until_it_is_raised() {
     let cluster = TestCluster::formed(1).await;
     let id = cluster.submit(r#"{"kind": "x", "limits": ["etl:1"]}"#).await;
     assert_eq!(cluster.get(0, "/v1/limits/etl").await.ok(), json!({ "name": "etl", "max": 1, "running": 0 }));
@@ -133,7 +133,10 @@ async fn set_limit_to_zero_blocks_its_jobs_until_it_is_removed() {
     let explanation = cluster.get(0, &format!("/v1/jobs/{id}/why")).await.ok();
     assert_contains(&explanation["why"].to_string(), "limit group etl is full");
 
-    assert_eq!(cluster.put(0, "/v1/limits/etl", r#"{"max": null}"#).await.ok()["max"], Value::Null);
+    let removed = cluster.put(0, "/v1/limits/etl", r#"{"max": null}"#).await.ok();
+    assert_eq!(removed, json!({ "name": "etl", "max": 0, "running": 0, "removed": true }));
+
+    cluster.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await.ok();
     assert_eq!(cluster.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["job"]["id"], id);
     cluster.end().await;
 }

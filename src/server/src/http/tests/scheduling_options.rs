@@ -3,19 +3,15 @@
 use super::*;
 
 #[tokio::test]
-async fn submit_with_other_limits_reports_differences_and_keeps_the_group() {
+async fn submit_with_other_limits_applies_the_stricter_and_reports_differences() {
     let cluster = TestCluster::formed(1).await;
 
-    let first = cluster.submit_json(&json!({ "body": "", "limits": ["smtp:100/m"] })).await;
+    let first = cluster.submit_json(&json!({ "body": "", "limits": ["smtp:100/s", "smtp:2"] })).await;
     let second = cluster.submit_json(&json!({ "body": "", "limits": ["smtp:3", "smtp:5/s"] })).await;
 
     assert_eq!(first[0].get("limit_differences"), None);
-    let expected = json!([
-        { "name": "smtp", "requested": "3", "actual": null },
-        { "name": "smtp", "requested": "5/s", "actual": "100/m" },
-    ]);
-    assert_eq!(second[0]["limit_differences"], expected);
-    assert_eq!(cluster.get(0, "/v1/limits/smtp").await.ok()["rate"], "100/m");
+    assert_eq!(second[0]["limit_differences"], json!([{ "name": "smtp", "requested": "3", "actual": "2" }]));
+    assert_eq!(cluster.get(0, "/v1/limits/smtp").await.ok()["rate"], "5/s");
     cluster.end().await;
 }
 

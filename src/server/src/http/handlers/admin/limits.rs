@@ -77,14 +77,16 @@ pub async fn set_limit(
 /// Shows the request's own settings, so that a retry with the same idempotency key gets the original response.
 fn changed_view(state: &State, name: &str, change: LimitChange) -> LimitGroupView {
     let mut status = state.limit(name);
-    status.max = change.max.unwrap_or(status.max);
-    status.rate = change.rate.unwrap_or(status.rate);
+    if !status.is_removed {
+        status.max = change.max.unwrap_or(status.max);
+        status.rate = change.rate.unwrap_or(status.rate);
+    }
     limit_view(state, name.into(), &status)
 }
 
 fn limit_view(state: &State, name: Arc<str>, status: &LimitStatus) -> LimitGroupView {
     let rate = status.rate.map(|rate| rate.to_string());
     let application = state.owners().of_limit(&name).map(|owner| owner.application.clone());
-    let LimitStatus { max, running, blocked_until, .. } = *status;
-    LimitGroupView { name, max, running, rate, blocked_until, application }
+    let LimitStatus { max, running, blocked_until, is_removed, .. } = *status;
+    LimitGroupView { name, max, running, rate, blocked_until, application, removed: is_removed }
 }

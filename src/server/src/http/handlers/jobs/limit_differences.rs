@@ -1,5 +1,5 @@
-//! Reports the limits that a submission requested but did not get, because a submission never changes an existing
-//! limit group.
+//! Reports the limits that a submission requested but did not get, because the group has an operator's value or a
+//! stricter one.
 
 use std::sync::Arc;
 
