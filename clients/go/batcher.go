@@ -73,11 +73,10 @@ type batchResponse struct {
 type itemResult struct {
 	Error *Error `json:"error"`
 
-	ID               int64             `json:"id"`
-	Existed          bool              `json:"existed"`
-	Differs          []string          `json:"differs"`
-	Outcome          SubmitOutcome     `json:"outcome"`
-	LimitDifferences []limitDifference `json:"limit_differences"`
+	ID      int64         `json:"id"`
+	Existed bool          `json:"existed"`
+	Differs []string      `json:"differs"`
+	Outcome SubmitOutcome `json:"outcome"`
 
 	stopOrder
 	LeaseMs int64 `json:"lease_ms"`

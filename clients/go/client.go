@@ -10,12 +10,11 @@ import (
 // A Client talks to one raftq cluster with one set of credentials. A Client is safe for concurrent use. Share one Client
 // across the application, because only the submissions of the same Client are merged.
 type Client struct {
-	transport     *transport
-	submits       *batcher
-	jobSubmits    jobBatchers
-	waiter        *jobWaiter
-	middleware    []SubmitMiddleware
-	limitWarnings limitWarnings
+	transport  *transport
+	submits    *batcher
+	jobSubmits jobBatchers
+	waiter     *jobWaiter
+	middleware []SubmitMiddleware
 }
 
 // NewClient validates the configuration and returns a client. The first call opens the first connection.

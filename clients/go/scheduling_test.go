@@ -3,7 +3,6 @@ package raftq_test
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"net/http"
 	"strings"
 	"testing"
@@ -105,15 +104,13 @@ func TestWork_SnoozeLimitRejected_SnoozesOnlyTheJob(t *testing.T) {
 	e.awaitStatus(job.ID, raftq.StatusDelayed)
 }
 
-func TestSubmit_LimitDiffers_LogsOneWarning(t *testing.T) {
-	var log strings.Builder
-	config := nodeConfig(t)
-	config.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	e := newEnvironment(t, config)
+func TestSubmit_SeveralRates_ApplyTheStrictest(t *testing.T) {
+	e := onNode(t)
 
-	for _, count := range []int{5, 6, 6} {
-		e.submit("a", raftq.RateLimit(e.queue, count, time.Second))
-	}
+	e.submit("a", raftq.RateLimit(e.queue, 9, time.Second))
+	e.submit("a", raftq.RateLimit(e.queue, 5, time.Second), raftq.RateLimit(e.queue, 6, time.Second))
 
-	assertEqual(t, strings.Count(log.String(), "requested=6/s actual=5/s"), 1)
+	var group struct{ Rate string }
+	assertIs(t, e.client.Do(e.ctx, "GET", "/v1/limits/"+e.queue, nil, &group), nil)
+	assertEqual(t, group.Rate, "5/s")
 }

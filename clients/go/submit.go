@@ -198,9 +198,5 @@ func (c *Client) toSubmitResult(r itemResult) SubmitResult {
 		return SubmitResult{Err: r.Error}
 	}
 
-	for _, difference := range r.LimitDifferences {
-		c.limitWarnings.log(c.transport.logger, difference)
-	}
-
 	return SubmitResult{ID: r.ID, Existed: r.Existed, Outcome: r.Outcome, Differs: r.Differs}
 }

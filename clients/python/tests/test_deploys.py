@@ -46,8 +46,8 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
     assert deploy("second", second, "--prune", "--dry-run") == ["remove schedule deployed", "update limit deployed"]
     assert [change.action for change in client.deploy("shop", limits={"deployed": 2})] == ["obsolete", "update"]
     assert schedules() == ["deployed"]
-    assert [change.action for change in client.deploy("shop", prune=True)] == ["obsolete", "obsolete"]
-    assert "it has loaded no functions" in caplog.text
+    with pytest.raises(ValueError, match="it has loaded no functions"):
+        client.deploy("shop", prune=True)
     assert [change.action for change in client.deploy("shop", prune=True, force=True)] == ["remove", "remove"]
 
     client.task("deployed", queue="deployed", cron="@yearly")(lambda: None)
@@ -64,10 +64,12 @@ def test_deploy_after_a_failed_import_prunes_only_with_force(run: Run, client: r
     (tmp_path / "store/broken.py").write_text("@missing.task\ndef report(): ...")
     (tmp_path / "empty.py").write_text("import raftq\nclient = raftq.Client()")
 
-    for arguments, action in ((["store"], "obsolete"), (["empty", "--force"], "remove")):
-        output, errors = run("-m", "raftq", "deploy", *arguments, "--app", "partial", "--prune").communicate(timeout=60)
-        assert output.split() == [action, "limit", "partial"], errors
-        assert ("no longer limited: partial" in errors) == (action == "remove")
+    refused = run("-m", "raftq", "deploy", "store", "--app", "partial", "--prune")
+    assert "cannot prune partial from partial: store.broken could not be imported" in refused.communicate(timeout=60)[1]
+    assert refused.returncode == 2
+
+    output, errors = run("-m", "raftq", "deploy", "empty", "--force", "--app", "partial", "--prune").communicate(timeout=60)
+    assert output.split() == ["remove", "limit", "partial"], errors
 
 
 def test_deploy_with_only_limits_prunes(client: raftq.Client) -> None:

@@ -57,6 +57,15 @@ def test_chain_with_compatible_step_is_submitted(client: raftq.Client, first: di
     assert jobs[0].fields["ops"][1].get("priority") == second.get("priority")
 
 
+@pytest.mark.parametrize(
+    ("limits", "expected"),
+    [(["customer-1:2"], ["partner:5/s", "customer-1:2"]), (["partner:5/s"], ["partner:5/s"]), (None, ["partner:5/s"]), ([], [])],
+)
+def test_limits_of_a_call_add_to_those_of_its_function(client: raftq.Client, limits: Any, expected: list[str]) -> None:
+    sync = client.task("sync", limits=["partner:5/s"])(lambda: None)
+    assert sync.using(limits=limits).spec()["limits"] == expected
+
+
 def test_chain_with_expired_step_fails(client: raftq.Client, node: Node) -> None:
     with node.connect(client):
         pending = chain(client, {}, {"expire_ms": 1000})

@@ -10,6 +10,7 @@ from typing import Any, cast
 import pytest
 from conftest import Run
 from fake_node import Mock, refusal
+from local_cluster import binary
 
 import raftq
 from raftq.functions.schedules import sync_schedules
@@ -35,6 +36,35 @@ def test_starting_worker_updates_schedule(node: Node) -> None:
     assert schedule["every_ms"] == 300_000
     assert schedule["spec"]["queue"] == "mail"
     assert schedule["spec"]["ops"][0]["kind"] == "python:report"
+
+
+@pytest.mark.parametrize(("options", "is_deployed"), [({}, False), ({"kind": "purge"}, True)])
+def test_run_of_undeclared_schedule_waits_until_a_deploy_removes_it(options: dict[str, Any], is_deployed: bool) -> None:
+    old, new = raftq.Client("127.0.0.1:1"), raftq.Client("127.0.0.1:1")
+    old.task("purge", cron="@yearly", **options)(lambda: "purged")
+    purge = new.task("purge", **options)(lambda: "purged")
+
+    with Node(binary()) as node:
+        admin = node.client()
+        sync_schedules(admin, old.functions.schedules)
+        if is_deployed:
+            admin.request("PUT", "/v1/applications/shop", {"schedules": old.functions.schedules})
+
+        with node.worker(new):
+            run = admin.job(admin.request("POST", "/v1/schedules/purge/run")["id"])
+            assert purge.delay().get(60) == "purged"
+            node.wait_until_idle()
+            assert run.refresh().status == "delayed"
+            assert "no longer declares its schedule" in str(run.why())
+            assert [schedule["name"] for schedule in admin.schedules()] == ["purge"]
+
+            assert new.deploy("shop", prune=True) == [("schedule", "purge", "remove")]
+            assert (run.refresh().status, admin.schedules()) == ("canceled", [])
+
+            # A schedule that the program itself sets is not the decorator's, although it has the same name.
+            admin.set_schedule("purge", purge.spec(), cron="@yearly")
+            assert new.deploy("shop", prune=True) == []
+            assert admin.job(admin.request("POST", "/v1/schedules/purge/run")["id"]).wait(60).result == "purged"
 
 
 def test_forbidden_schedules_share_one_warning(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:

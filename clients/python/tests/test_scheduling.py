@@ -129,11 +129,10 @@ def test_edit_with_gpus_changes_only_that_resource(client: raftq.Client, queue: 
     assert job.edit(gpus=0).refresh().fields["resources"] == {"io": 1}
 
 
-def test_submit_with_different_rate_warns_once(client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_submit_with_different_rate_keeps_the_operators(client: raftq.Client, queue: str) -> None:
     assert client.set_limit(queue, rate="100/m")["rate"] == "100/m"
-    jobs = [client.submit(queue=queue, body="x", limits=[f"{queue}:5/s"]) for _ in range(2)]
-    assert jobs[1].limit_differences == [{"name": queue, "requested": "5/s", "actual": "100/m"}]
-    assert caplog.text.count("keeps its limit of 100/m") == 1
+    job = client.submit(queue=queue, body="x", limits=[f"{queue}:1/s"])
+    assert job.limit_differences == [{"name": queue, "requested": "1/s", "actual": "100/m"}]
 
 
 @pytest.mark.parametrize("error", [raftq.Snooze(3600, delay_limit=True), raftq.Fail("429", delay=3600, delay_limit="api-Fail")])

@@ -379,7 +379,7 @@ def test_plain_kind_accepts_body_or_no_payload(client: raftq.Client) -> None:
     tick = client.task("tick", kind="tick", every_ms=1000)(lambda: "tock")
     assert [client.submit(body="ann").result, client.submit(kind="body").result] == ["hello ann", "hello nobody"]
     assert tick.delay().get() == "tock"
-    assert tick.schedule == {"every_ms": 1000, "spec": {"kind": "tick"}}
+    assert tick.schedule == {"every_ms": 1000, "spec": {"kind": "tick", "meta": {"periodic_function": tick.name}}}
 
 
 def test_plain_kind_with_unsupported_use_raises(client: raftq.Client) -> None:

@@ -65,25 +65,20 @@ export async function deploy(
   }
 
   const limits = declarations.limits ?? {};
-  // Declarations that were never loaded look exactly like declarations that were deleted.
-  const withholdsPrune = options.prune && !options.force && schedules.length + Object.keys(limits).length === 0;
   const queues = encodeQueues(declarations.queues ?? {});
-  const fields = { limits, queues, prune: withholdsPrune ? false : options.prune, dry_run: options.dryRun };
-  const body = `${encodeJson(fields, "declarations").slice(0, -1)},"schedules":{${schedules.join(",")}}}`;
-  const call = new Call("PUT", `/v1/applications/${encodeURIComponent(application)}`, { body });
-  const { changes } = await api.send<{ changes: DeployChange[] }>(call, options.signal);
+  const send = async (dryRun: boolean | undefined): Promise<DeployChange[]> => {
+    const fields = { limits, queues, prune: options.prune, dry_run: dryRun };
+    const body = `${encodeJson(fields, "declarations").slice(0, -1)},"schedules":{${schedules.join(",")}}}`;
+    const call = new Call("PUT", `/v1/applications/${encodeURIComponent(application)}`, { body });
+    return (await api.send<{ changes: DeployChange[] }>(call, options.signal)).changes;
+  };
 
-  if (withholdsPrune && changes.some(({ action }) => action === "obsolete")) {
-    const message = `the deploy of ${application} prunes nothing, because it declares no schedule and no limit; to prune anyway, set force`;
-    process.emitWarning(message, { type: "RaftqWarning", code: "empty_deploy" });
+  // Declarations that were never loaded look exactly like declarations that were deleted.
+  const isSuspect = options.prune && !options.force && schedules.length + Object.keys(limits).length === 0;
+  if (isSuspect && (await send(true)).some(({ action }) => action === "remove")) {
+    throw invalid("prune", "the deploy declares no schedule and no limit; to remove all of them, set force");
   }
-
-  const removed = changes.filter(({ type, action }) => type === "limit" && action === "remove").map(({ name }) => name);
-  if (removed.length > 0) {
-    const message = `once a deploy removes a limit, the jobs that still name it are no longer limited: ${removed.join(", ")}`;
-    process.emitWarning(message, { type: "RaftqWarning", code: "limit_removed" });
-  }
-  return changes;
+  return send(options.dryRun);
 }
 
 function encodeQueues(queues: Readonly<Record<string, QueueSettings>>): object | undefined {

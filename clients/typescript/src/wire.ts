@@ -13,8 +13,7 @@ export type SubmitOutcome = NonNullable<Schema.SubmitResult["outcome"]>;
 export type WireError = Pick<Schema.ErrorBody, "code" | "message"> & Partial<Pick<Schema.ErrorBody, "details">>;
 export type ItemResult<Fields> = ({ ok: true } & Fields) | { ok: false; error: WireError };
 
-export type Submitted = Present<Schema.SubmitResult, "id" | "existed"> &
-  Pick<Schema.SubmitResult, "outcome" | "limit_differences">;
+export type Submitted = Present<Schema.SubmitResult, "id" | "existed"> & Pick<Schema.SubmitResult, "outcome">;
 export type SubmitResult = ItemResult<Submitted>;
 export type LeaseResult = ItemResult<
   Pick<Schema.LeaseResult, "cancel" | "stop" | "lease_ms" | "failures"> & { steps?: WireStepPage }

@@ -241,12 +241,10 @@ describe("steps", { concurrency: 4 }, () => {
     await raftq.schedules.set("report", flow.with(null), { ...timing, unlessDeployed: true });
     assert.deepEqual(await raftq.schedules.list(), []);
 
-    assert.deepEqual(await deploy({}, { prune: true }), ["obsolete smtp"]);
+    await assert.rejects(deploy({}, { prune: true }), { code: "invalid", message: /set force/ });
     assert.deepEqual(await deploy({}, { prune: true, force: true }), ["remove smtp"]);
     const codes = warn.mock.calls.map((call) => call.arguments[1]?.code);
     assert.ok(codes.includes("schedule_removed"));
-    assert.ok(codes.includes("empty_deploy"));
-    assert.ok(codes.includes("limit_removed"));
   });
 });
 

@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, test } from "node:test";
 import { defineJob, JobFailedError, PermanentError, Raftq, Snooze } from "raftq";
-import { isMergeable } from "../dist/submit/draft.js";
+import { createDraft, isMergeable } from "../dist/submit/draft.js";
+import { withoutDefaults } from "../dist/workflow/continuation.js";
 import { startCluster } from "./support/cluster.js";
 import { until } from "./support/until.js";
 
@@ -119,12 +120,19 @@ test("snooze_with_a_foreign_limit_snoozes_only_the_job", async (t) => {
   assert.equal((await job.info()).attempts, 1);
 });
 
-test("submit_with_a_different_limit_warns_once", async (t) => {
-  const { raftq, name, task } = setUp(t);
-  const emitWarning = t.mock.method(process, "emitWarning", () => undefined);
-  for (const rate of ["5/s", "6/s", "6/s"]) await raftq.submit(task, 1, { limits: [`${name}:${rate}`] });
-  assert.equal(emitWarning.mock.callCount(), 1);
-  assert.match(emitWarning.mock.calls[0].arguments[0], /keeps its limit of 5\/s instead of 6\/s/);
+test("submit_with_limits_adds_them_to_those_of_the_definition", () => {
+  const sync = defineJob("sync", { limits: ["partner:5/s"] });
+  const grant = { job: {}, op: { kind: "sync" } };
+
+  for (const [limits, expected] of [
+    [["customer-1:2"], ["partner:5/s", "customer-1:2"]],
+    [["partner:5/s"], ["partner:5/s"]],
+    [[], []],
+  ]) {
+    const request = sync.with(null, { limits });
+    assert.deepEqual(createDraft(request).limits, expected);
+    assert.deepEqual(createDraft(withoutDefaults(request, grant)).limits, expected);
+  }
 });
 
 test("merge_accepts_only_the_default_conflict_policy", () => {

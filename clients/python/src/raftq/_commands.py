@@ -77,8 +77,7 @@ def deploy(args: argparse.Namespace) -> int:
     for change in changes:
         _say(f"{change.action:<9}  {change.type:<8}  {change.name}")
     if any(change.action == "obsolete" for change in changes):
-        flag = "--force" if args.prune else "--prune"
-        sys.stderr.write(f"The obsolete entries stay in effect. To remove them, add {flag}.\n")
+        sys.stderr.write("The obsolete entries stay in effect. To remove them, add --prune.\n")
     if args.dry_run:
         sys.stderr.write("This was a dry run, so nothing has changed.\n")
     return 0

@@ -86,8 +86,6 @@ def _results(response: Fields) -> list[Submitted | ApiError]:
 
 
 def _submitted(result: Fields) -> Submitted:
-    for difference in result.get("limit_differences", ()):
-        _warn_of_limit(difference["name"], difference["requested"], difference["actual"])
     submitted = Submitted((result["id"], result["existed"]))
     submitted.result = result
     return submitted
@@ -101,14 +99,6 @@ def _log_warnings(response: Fields) -> None:
 @functools.lru_cache(WARNINGS_REMEMBERED)
 def warn_once(warning: str) -> None:
     logger.warning("%s", warning)
-
-
-@functools.lru_cache(WARNINGS_REMEMBERED)
-def _warn_of_limit(name: str, requested: str, actual: str | None) -> None:
-    description = "has no such limit" if actual is None else f"keeps its limit of {actual}"
-    logger.warning(
-        "cannot apply the limit %s: the group '%s' exists and %s; change it with `raftq limit`", requested, name, description
-    )
 
 
 def _submitted_or_error(result: Fields) -> Submitted | ApiError:

@@ -50,6 +50,10 @@ export function createDraft({ definition, payload, options }: JobRequest): JobDr
     if (value !== undefined) Object.assign(draft, { [name]: value as unknown });
   }
   draft.meta = { ...defaults.meta, ...options.meta };
+  // Only an empty list removes the definition's limits. The cluster rejects a value that is not a list.
+  if (defaults.limits && Array.isArray(options.limits) && options.limits.length > 0) {
+    draft.limits = [...new Set([defaults.limits, options.limits as readonly string[]].flat())];
+  }
   return draft;
 }
 
@@ -103,6 +107,8 @@ function withoutUndefined(fields: Record<string, unknown>): Record<string, unkno
 function encodeBackoff(backoff: NonNullable<JobOptions["backoff"]>): object {
   if (!isRecord(backoff)) throw invalid("backoff", "expected an object such as { baseMs: 1000, capMs: 60000 }");
   checkOptionNames(backoff, ["baseMs", "capMs"]);
+  if ((backoff.baseMs ?? 0) > (backoff.capMs ?? Infinity))
+    throw invalid("backoff", "expected a baseMs of at most capMs");
   return { base_ms: backoff.baseMs, cap_ms: backoff.capMs };
 }
 

@@ -21,7 +21,6 @@ import {
   type SubmitMiddleware,
 } from "./draft.js";
 import { readSubmission } from "./response.js";
-import { SubmitWarnings } from "./warnings.js";
 
 interface WriteSettings {
   idempotencyKey?: string | undefined;
@@ -43,7 +42,6 @@ interface BatchItem {
 export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
   readonly #batchers: SubmitBatchers;
-  readonly #warnings = new SubmitWarnings();
 
   constructor(private readonly api: Api) {
     this.#batchers = new SubmitBatchers(api.transport, api.timeoutMs);
@@ -68,7 +66,7 @@ export class Submitter {
       const items = requests.map((request): BatchItem => ({ request }));
       for (const item of items) {
         try {
-          item.draft = this.#createDraft(item.request);
+          item.draft = createDraft(item.request);
           const { schema } = item.request.definition;
           if (schema) await parsePayload(schema, item.draft.payload);
         } catch (reason) {
@@ -95,7 +93,7 @@ export class Submitter {
 
   /** Returns the specs of a step's children, which a lease call submits. */
   async prepareChildren(requests: readonly JobRequest[]): Promise<string[]> {
-    const jobs = requests.map((request) => this.#createDraft(request));
+    const jobs = requests.map((request) => createDraft(request));
     for (const [index, draft] of jobs.entries()) {
       const schema = requests[index]?.definition.schema;
       if (schema) await parsePayload(schema, draft.payload);
@@ -119,7 +117,7 @@ export class Submitter {
     send: (draft: JobDraft) => Promise<T>,
   ): Promise<T> {
     return this.api.track(async () => {
-      const draft = this.#createDraft(request);
+      const draft = createDraft(request);
       const { schema } = request.definition;
       if (schema) await parsePayload(schema, draft.payload);
       const checkAndSend = schema
@@ -129,13 +127,6 @@ export class Submitter {
       if (this.middleware.length === 0) return await checkAndSend();
       return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, checkAndSend);
     });
-  }
-
-  #createDraft(request: JobRequest): JobDraft {
-    const draft = createDraft(request);
-    this.#warnings.checkBackoff(draft);
-    if (request.options.limits) this.#warnings.checkLimits(draft, request.definition.defaults.limits);
-    return draft;
   }
 
   #intercept<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
@@ -178,7 +169,6 @@ export class Submitter {
   }
 
   #toJob<Result>(submitted: Submitted): Job<Result> {
-    for (const difference of submitted.limit_differences ?? []) this.#warnings.reportLimit(difference);
     return new Job(this.api, submitted.id, submitted);
   }
 

@@ -26,7 +26,9 @@ export function withoutDefaults(request: JobRequest, { job, op }: Grant): JobReq
 
   const { kind, defaults, schema } = request.definition;
   const { groups, delayMs, runAt, expireMs } = defaults;
-  const applicableDefaults = kind === op.kind ? { groups, delayMs, runAt, expireMs } : defaults;
+  // Stated limits replace the inherited ones, so they must include the definition's.
+  const limits = request.options.limits && defaults.limits;
+  const applicableDefaults = kind === op.kind ? { groups, delayMs, runAt, expireMs, limits } : defaults;
   // What middleware adds to the metadata would otherwise replace the submitter's.
   const meta = { ...defaults.meta, ...job.meta };
   return { ...request, definition: new JobDefinition(kind, { ...applicableDefaults, meta }, schema) };

@@ -57,4 +57,4 @@ def _copy_with(options: Mapping[str, Any], task: Any) -> Any:
             raise TypeError(f"cannot run {task.module_path} periodically: {error}") from None
 
     fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(Task)}
-    return RaftqTask(**fields, job_options={**getattr(task, "job_options", {}), **options})
+    return RaftqTask(**fields, job_options=function_options.merge(getattr(task, "job_options", {}), options))

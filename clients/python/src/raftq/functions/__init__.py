@@ -35,12 +35,11 @@ from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_f
 from ..worker.workflow.child_job import ChildJob
 from . import options as function_options
 from . import plain_kind
-from ._warnings import check_limits
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
-from .schedules import FIELDS, schedule
+from .schedules import FIELDS, is_undeclared_run, postpone, schedule
 from .values import RESULT, FunctionValues
 
 if TYPE_CHECKING:
@@ -107,7 +106,6 @@ class Function(Generic[P, T]):
         self.client = client
         self.body = body
         self._values: FunctionValues = origin[0]._values if origin else FunctionValues(body, client.functions.encode)  # noqa: SLF001
-        self._declared: Mapping[str, Any] = origin[0]._declared if origin else self.options  # noqa: SLF001
 
         if "kind" in self.options:
             plain_kind.validate(self.options, self._signature)
@@ -173,7 +171,9 @@ class Function(Generic[P, T]):
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
-        return schedule(when, self._job_options() if "kind" in self.options else self._spec(kind_of(self.name), (), {}))
+        return schedule(
+            self.name, when, self._job_options() if "kind" in self.options else self._spec(kind_of(self.name), (), {})
+        )
 
     def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
@@ -227,8 +227,7 @@ class Function(Generic[P, T]):
         for name in ("retry_on", "kind", "compensate_on_cancel", *(plain_kind.PER_CALL if "kind" in self.options else ())):
             if name in options:
                 raise TypeError(f"cannot set {name} for one call: declare it in the decorator, as in @client.task({name}=...)")
-        check_limits(self.name, self._declared.get("limits"), options.get("limits"))
-        return type(self)(self.client, self.name, self.body, {**self.options, **options}, (self, options))
+        return type(self)(self.client, self.name, self.body, function_options.merge(self.options, options), (self, options))
 
     @functools.cached_property
     def _signature(self) -> inspect.Signature | None:
@@ -528,6 +527,8 @@ class FunctionRegistry:
         # A workflow that has started can resume at any time.
         job = task.job
         if job.get("steps") is None and job.get("final_run") is None:
+            if is_undeclared_run(task, name, function.options):
+                return postpone(task, name)
             function_options.enforce_stored_deadline(call, job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
         task.is_removed = bool(call.get("remove", function.options.get("remove")))

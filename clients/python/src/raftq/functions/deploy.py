@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Union
 
 from .._wire.request import segment, write
 from ..spec import serialize_spec, times_to_ms
+from .schedules import cancel_waiting_runs, undeclared_schedules
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -54,16 +55,26 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
     body: dict[str, Any] = {
         "schedules": {name: _encoded(name, schedule) for name, schedule in schedules.items()},
         "limits": {**_limits_of(functions.limit_groups, limits), **limits},
-        "prune": options.get("prune", False) and reason is None,
+        "prune": options.get("prune", False),
         "dry_run": options.get("dry_run", False),
         "queues": functions.application.queue_settings,
     }
-    changes = client.call(write("PUT", f"/v1/applications/{segment(application)}", body, _changes))
+    unowned = [name for name in undeclared_schedules(client) if name not in schedules]
 
-    if reason is not None and any(change.action == "obsolete" for change in changes):
-        log.warning("the deploy of %s prunes nothing, because %s; to prune anyway, force it", application, reason)
-    if removed := [change.name for change in changes if change.type == "limit" and change.action == "remove"]:
-        log.warning("once a deploy removes a limit, the jobs that still name it are no longer limited: %s", ", ".join(removed))
+    def send(**overrides: bool) -> list[Change]:
+        changes = client.call(write("PUT", f"/v1/applications/{segment(application)}", {**body, **overrides}, _changes))
+        return [Change("schedule", name, "remove" if body["prune"] else "obsolete") for name in unowned] + changes
+
+    if reason is not None and (names := [change.name for change in send(dry_run=True) if change.action == "remove"]):
+        raise ValueError(f"cannot prune {', '.join(names)} from {application}: {reason}; fix that, or force the deploy")
+
+    changes = send()
+    if body["prune"] and not body["dry_run"]:
+        for name in unowned:
+            client.remove_schedule(name)
+        for change in changes:
+            if (change.type, change.action) == ("schedule", "remove"):
+                cancel_waiting_runs(client, change.name)
     return changes
 
 

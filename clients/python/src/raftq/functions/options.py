@@ -54,6 +54,17 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     return validated
 
 
+def merge(declared: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns the options of a call. Its limits add to the declared ones, which only an empty list removes."""
+    merged = {**declared, **overrides}
+    old, new = declared.get("limits"), overrides.get("limits")
+    if old and new is None:
+        merged["limits"] = old
+    elif isinstance(old, (list, tuple)) and isinstance(new, (list, tuple)) and new:
+        merged["limits"] = list(dict.fromkeys([*old, *new]))
+    return merged
+
+
 def caller_level() -> int:
     """Returns the `stacklevel` that attributes a warning to the first frame outside this package."""
     frames = enumerate(traceback.walk_stack(inspect.currentframe()))

@@ -1,7 +1,8 @@
-"""Creates and updates the schedules of periodic functions."""
+"""Creates and updates the schedules of periodic functions, and stops those that a function no longer declares."""
 
 from __future__ import annotations
 
+import json
 import logging
 import threading
 from collections.abc import Mapping
@@ -12,18 +13,59 @@ from ..errors import Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Un
 
 if TYPE_CHECKING:
     from ..client import Client
+    from ..worker.task import Task
 
 log = logging.getLogger("raftq")
 
 #: The function options that define a schedule.
 FIELDS = ("cron", "time_zone", "every_ms", "missed", "overlap")
 
+#: The key in `meta` that tells the run of a decorator's schedule from other calls of the function, whose name it holds.
+MARKER = "periodic_function"
+UNDECLARED = "the function no longer declares its schedule"
+
 PAUSE_S = 5.0
+# The delay of an undeclared run grows with each attempt, because such runs accumulate.
+POSTPONE_S = 15.0
+POSTPONE_MAX_S = 3600.0
 
 
-def schedule(when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
+def schedule(function: str, when: Mapping[str, Any], spec: dict[str, Any]) -> dict[str, Any]:
     """Builds a schedule that submits `spec` at the times in `when`."""
-    return {**when, "spec": spec}
+    return {**when, "spec": {**spec, "meta": {**(spec.get("meta") or {}), MARKER: function}}}
+
+
+def is_undeclared_run(task: Task, function: str, options: Mapping[str, Any]) -> bool:
+    """Returns whether the job comes from a schedule that another version of the function has declared."""
+    return (task.job.get("meta") or {}).get(MARKER) == function and options.keys().isdisjoint(FIELDS)
+
+
+def postpone(task: Task, function: str) -> None:
+    """Leaves a run to other workers. During a rolling deploy, a worker can't know whether its own code is the newer one."""
+    remedy = "remove the schedule and its waiting runs with `raftq-python deploy --prune`"
+    log.warning("job %s waits, because %s no longer declares its schedule; %s", task.id, function, remedy)
+    task.log(f"{UNDECLARED}; {remedy}")
+    task.requeue("snoozed", min(POSTPONE_S * task.attempt, POSTPONE_MAX_S), {"reason": UNDECLARED})
+
+
+def undeclared_schedules(client: Client) -> list[str]:
+    """Returns the schedules that workers have created for functions that no longer declare one. No deploy owns them."""
+    functions, declared = client.functions, client.functions.schedules
+    names = [entry["name"] for entry in client.schedules() if "application" not in entry and entry["name"] not in declared]
+    return [name for name in names if functions.knows({"function": name}) and _is_from_decorator(client, name)]
+
+
+def _is_from_decorator(client: Client, name: str) -> bool:
+    spec = client.request("GET", f"/v1/schedules/{segment(name)}")["spec"]
+    return bool((spec.get("meta") or {}).get(MARKER) == name)
+
+
+def cancel_waiting_runs(client: Client, function: str) -> None:
+    """Cancels the runs of a removed schedule, which no worker would start. A workflow that has started goes on."""
+    selection = {"status": ["queued", "delayed"], "filter": f"meta.{MARKER} = {json.dumps(function)} and step_count = 0"}
+    request: dict[str, Any] = {"do": "cancel", "reason": "a deploy has removed the schedule", "select": selection}
+    while after := client.request("POST", "/v1/jobs/bulk", request)["next"]:
+        request["after"] = after
 
 
 def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> threading.Thread:
