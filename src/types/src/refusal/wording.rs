@@ -220,7 +220,9 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::NewKeyTaken { id } => format!("unique: job {id} has this key"),
         StateCause::KeyOfOtherTenant { id } => key_is_held(*id, "belongs to another tenant", TENANT_KEY_HINT),
         StateCause::KeyOfOtherKind { id } => key_is_held(*id, "is of another kind", "include the kind in the key"),
-        StateCause::KeyOfOtherUser { id } => key_is_held(*id, "does other work for another user", "choose another key"),
+        StateCause::KeyOfOtherUser { id } => {
+            key_is_held(*id, "may do other work for another user", "choose another key")
+        }
         StateCause::KeyOfFailedJob { id } => key_is_held(*id, "has failed", FAILED_KEY_HINT),
         StateCause::KeyOfOtherLine => KEY_OF_OTHER_LINE.to_owned(),
         StateCause::OwnKeyTaken { id } => format!(

@@ -8,6 +8,8 @@ use super::{
 
 /// The members of a command's arguments that limit the command without changing what it does.
 const COMMAND_LIMITS: [&str; 2] = ["\"timeout_s\":", "\"max_ram_mb\":"];
+/// How a command's arguments introduce their first variable.
+const VARIABLES_START: &str = "\"env\":{\"";
 
 const DJANGO_KEY_PREFIX: &str = "django:";
 
@@ -26,6 +28,16 @@ impl Spec {
     /// Returns whether the specs run the same thing, whatever their limits and other settings are.
     pub fn has_work_of(&self, other: &Self) -> bool {
         self.ops.len() == other.ops.len() && (0..self.ops.len()).all(|op| self.has_op_of(other, op))
+    }
+
+    /// Like [`Self::has_work_of`], for another user's spec. Variables never match, or a user could guess their values.
+    pub fn has_public_work_of(&self, other: &Self) -> bool {
+        self.is_identified_by_key(other) || (!self.has_variables() && self.has_work_of(other))
+    }
+
+    fn has_variables(&self) -> bool {
+        let sets_some = |op: &OpSpec| matches!(&op.payload, Payload::Args(args) if args.0.contains(VARIABLES_START));
+        self.environment.is_some() || self.ops.iter().any(|op| is_command(&op.kind) && sets_some(op))
     }
 
     /// Like [`Self::has_work_of`], for one op that both specs have.

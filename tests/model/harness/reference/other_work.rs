@@ -51,6 +51,7 @@ impl Model {
         let job = &self.jobs[&id];
         let old = &job.spec;
         let is_changed = old.ops.len() != new.ops.len() || (0..old.ops.len()).any(|op| is_op_changed(old, new, op));
+        let has_secrets = new.environment.is_some() && !has_derived_key(new);
         let is_stuck = job.has_failed()
             && !matches!(policy, OnConflict::Keep | OnConflict::Replace)
             && (job.is_unrepeatable() || old.ops.len() != new.ops.len());
@@ -58,7 +59,7 @@ impl Model {
             StateCause::KeyOfOtherTenant { id }
         } else if is_other_kind(old, new) {
             StateCause::KeyOfOtherKind { id }
-        } else if is_changed && self.user_of(old) != self.user_of(new) {
+        } else if (is_changed || has_secrets) && self.user_of(old) != self.user_of(new) {
             StateCause::KeyOfOtherUser { id }
         } else if is_changed && is_stuck {
             StateCause::KeyOfFailedJob { id }

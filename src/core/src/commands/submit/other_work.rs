@@ -84,13 +84,13 @@ pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: O
         return Err(StateCause::KeyOfOtherKind { id }.into());
     }
 
-    let is_changed = !matches(Spec::has_work_of);
     let user = user_of(context, Some(spec));
     let is_other_user = |other: &str| other != &*user && ![other, &*user].contains(&ANONYMOUS);
-    if is_changed && stored.submitted_by.as_deref().is_some_and(is_other_user) {
+    if stored.submitted_by.as_deref().is_some_and(is_other_user) && !matches(Spec::has_public_work_of) {
         return Err(StateCause::KeyOfOtherUser { id }.into());
     }
 
+    let is_changed = !matches(Spec::has_work_of);
     let takes_spec = || {
         conflict::would_retry(context, holder, policy) && resubmitted_list::merged_spec(holder, &stored, spec).is_some()
     };

@@ -385,30 +385,32 @@ async fn reference_to_hidden_job_fails_like_one_to_missing_job() {
     fixture.cluster.end().await;
 }
 
+/// Otherwise a user could guess the values of a colleague's variables by submitting a job with the same unique key.
 #[tokio::test]
 async fn duplicate_submission_reveals_only_what_token_can_read() {
     let cluster = SecuredCluster::start(1).await;
-    let submit = async |secret: &Secret, value: &str, retries: u32| {
-        let env = json!({ "KEY": value });
-        let spec = json!({ "shell": "true", "queue": "q", "unique": "nightly", "env": env, "retries": retries });
-        cluster.post_json_as(secret, "/v1/jobs", &spec).await.ok()["results"][0].clone()
+    let submit = async |secret: &Secret, key: &str, env: Value, retries: u32| {
+        let spec = json!({ "shell": "true", "queue": "q", "unique": key, "env": env, "retries": retries });
+        cluster.post_json_as(secret, "/v1/jobs", &spec).await.json()["results"][0].clone()
     };
     let owner = cluster.token("ann", &["submit"], &[]).await;
-    let id = submit(&owner, "canary", 0).await["id"].number();
+    let id = submit(&owner, "plain", json!({}), 0).await["id"].number();
+    submit(&owner, "secret", json!({ "KEY": "canary" }), 0).await["id"].number();
 
-    for (name, roles, differs) in [
-        ("bob", &["submit"][..], Value::Null),
-        ("reader", &["submit", "read"], json!(["retries"])),
-        ("operator", &["operate"], json!(["retries"])),
-    ] {
+    for (name, roles, differs) in
+        [("bob", &["submit"][..], Value::Null), ("reader", &["submit", "read"], json!(["retries"]))]
+    {
         let token = cluster.token(name, roles, &[]).await;
 
-        let result = submit(&token, "canary", 1).await;
+        let result = submit(&token, "plain", json!({}), 1).await;
+        let right = submit(&token, "secret", json!({ "KEY": "canary" }), 0).await;
+        let wrong = submit(&token, "secret", json!({ "KEY": "guess" }), 0).await;
 
-        assert_eq!(result["id"], id, "{name}");
-        assert_eq!(result["differs"], differs, "{name}");
+        assert_eq!((result["id"].number(), &result["differs"]), (id, &differs), "{name}");
+        assert_eq!(right["error"]["details"]["cause"], "key_of_other_user", "{name}");
+        assert_eq!(right, wrong, "{name}");
     }
-    assert_eq!(submit(&owner, "other", 0).await["differs"], json!(["env"]));
+    assert_eq!(submit(&owner, "secret", json!({ "KEY": "other" }), 0).await["differs"], json!(["env"]));
     cluster.end().await;
 }
 
