@@ -11,7 +11,7 @@ use jiff::{
 };
 use raftq_types::{ids::WallMs, refusal::Refusal};
 
-use super::{load_time_zone, timestamp};
+use super::{format_in, load_time_zone, timestamp};
 
 /// The direction in which to resolve an ambiguous time. For example, `06:10` means the previous occurrence for a
 /// finished job and the next occurrence for a waiting job.
@@ -83,6 +83,11 @@ impl ReferenceTime {
             }
             (None, _) => self.parse_day(&words, toward).or_else(|| self.parse_relative(&text, toward)),
         }
+    }
+
+    /// Formats a moment in the reference's time zone.
+    pub fn format(&self, moment: WallMs) -> String {
+        format_in(self.now.time_zone(), moment)
     }
 
     /// Returns whether a valid time means the same in every time zone, as `2h` and `2026-12-24T06:10Z` do.

@@ -102,9 +102,13 @@ impl Calendar {
             Recurrence::Every { .. } => &TimeZone::UTC,
             Recurrence::Cron(cron) => &cron.zone,
         };
-        let shown = |slot: Timestamp| slot.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string();
-        timestamp(slot).map_or_else(|| slot.to_string(), shown)
+        format_in(zone, slot)
     }
+}
+
+fn format_in(zone: &TimeZone, moment: WallMs) -> String {
+    let shown = |time: Timestamp| time.to_zoned_datetime(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string();
+    timestamp(moment).map_or_else(|| moment.to_string(), shown)
 }
 
 /// Formats a time in UTC and in whole seconds, which `date -d` and most libraries can parse.

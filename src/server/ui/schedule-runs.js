@@ -1,6 +1,6 @@
 // The recent runs of schedules.
 
-import { date, digits, duration, h, when } from "./dom.js";
+import { count, date, digits, duration, h, when } from "./dom.js";
 import { fetchJobs } from "./job-queries.js";
 import { stateLabel, toneOf } from "./job-state.js";
 import { failureSummary } from "./job-text.js";
@@ -96,11 +96,18 @@ function errorOf(job) {
 }
 
 /**
- * Explains why the last occurrence submitted no job, if that is the case.
+ * Counts the recent runs that were missed, and explains why the last occurrence submitted no job.
  * @param {Schedule} schedule
  */
-export function skipNotice({ last }) {
-  if (!last || last.outcome === "submitted") return null;
+export function skipNotice({ last, skipped_runs: skipped = [] }) {
+  const missed = skipped.filter((slot) => slot.outcome === "missed");
+  const latest = missed.at(-1);
+  const notices = [
+    latest && h("p.error-text", {}, `Missed ${count(missed.length, "recent run")}, the last `, when(latest.slot_at)),
+  ];
+  if (!last || last.outcome === "submitted" || last.slot_at === latest?.slot_at) return notices;
+
   const reason = last.error?.message ?? SKIP_REASONS[last.outcome];
-  return h(last.error ? "p.error-text" : "p.warning-text", {}, "Skipped ", when(last.slot_at), `: ${reason}`);
+  const style = last.error ? "p.error-text" : "p.warning-text";
+  return [h(style, {}, "Skipped ", when(last.slot_at), `: ${reason}`), ...notices];
 }

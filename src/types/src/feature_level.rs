@@ -345,6 +345,9 @@ rules! {
         keys_separate_work,
         /// A schedule's run stays due during a drain, instead of being rejected and skipped.
         drains_postpone_runs,
+        /// A schedule records the occurrences that submit no job. Its backfills take turns, as do all of its jobs if they
+        /// must not overlap.
+        schedules_account_for_slots,
         /// Every limit group of a live job has a limit: a job cannot name an undefined group, and a removed limit
         /// outlasts its jobs. Jobs tighten the values that no operator has set.
         jobs_keep_their_limits,

@@ -75,7 +75,17 @@ pub enum SlotOutcome {
     Refused(Refusal),
 }
 
-/// The last processed slot.
+/// The slots that have passed while a schedule could not advance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedSlots {
+    pub count: u64,
+    /// The latest of the slots, oldest first.
+    pub latest: Vec<WallMs>,
+    /// The notice for the failure hook. It includes the step's own slot if that is missed too.
+    pub notice: Box<str>,
+}
+
+/// A processed slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
     pub slot: WallMs,

@@ -6,10 +6,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use crate::harness::{Call, Cluster, Process, Session, eventually, jobs::scheduled_times, stays};
+use crate::harness::{Call, Cluster, Process, Session, bash, bash_ok, eventually, jobs::scheduled_times, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 const EVERY_MS: u64 = 1_000;
+const HOUR_MS: u64 = 3_600_000;
 
 #[test]
 fn schedule_submits_each_run_once_across_failovers() {
@@ -103,8 +104,8 @@ fn schedule_commands_manage_full_lifecycle() {
     let data = &first["data"];
     let slot = &data["slot"];
     assert_eq!(data["schedule"], "poll", "{first}");
-    assert_eq!(slot["outcome"], "submitted", "{first}");
-    assert!(slot["job"].is_u64(), "{first}");
+    // A stalled leader can miss the first slot.
+    assert_eq!(slot["outcome"], if slot["job"].is_u64() { "submitted" } else { "missed" }, "{first}");
     assert!(slot["slot_at"].is_u64(), "{first}");
 
     let (code, id) = raftq("schedule run poll");
@@ -139,11 +140,7 @@ fn claim_scheduled_job_reports_its_slot_even_after_an_edit() {
 
 #[test]
 fn run_that_is_due_during_a_drain_counts_as_missed() {
-    const HOUR_MS: u64 = 3_600_000;
-    let cluster = Cluster::builder().nodes(1).configure();
-    cluster.node(1).set_shell_prelude("export RAFTQ_TEST_CLOCK=1");
-    cluster.start_all();
-    cluster.settle();
+    let cluster = cluster_with_test_clock();
     let session = Session::new(&cluster, "q");
     for missed in ["once", "skip"] {
         let definition = json!({"every_ms": HOUR_MS, "missed": missed, "spec": session.task(1)});
@@ -160,4 +157,85 @@ fn run_that_is_due_during_a_drain_counts_as_missed() {
     advance(1);
     assert_eq!([outcome("once"), outcome("skip")], ["submitted", "missed"]);
     assert_eq!(scheduled_times(&session, "once").len(), 1);
+    let missed =
+        |name: &str| session.get(&format!("/v1/schedules/{name}")).ok()["skipped_runs"].as_array().map(Vec::len);
+    assert_eq!([missed("once"), missed("skip")], [Some(1), Some(2)]);
+}
+
+#[test]
+fn runs_missed_in_an_outage_are_shown_and_notified_once_until_backfilled() {
+    let cluster = cluster_with_test_clock();
+    let session = Session::new(&cluster, "q");
+    let hook = r#"--on-failure-run 'echo "$RAFTQ_FAILED_REASON"'"#;
+    bash_ok(&cluster, &format!("raftq schedule create nightly --every 24h {hook} -- true"));
+    let warns = || session.get("/v1/health").ok().to_string().contains("schedule_missed");
+
+    session.post("/v1/test/clock", &json!({ "advance_ms": 8 * 24 * HOUR_MS })).ok();
+
+    let schedule = session.get("/v1/schedules/nightly").ok();
+    assert_eq!([&schedule["submitted"], &schedule["skipped"]], [1, 7]);
+    assert_eq!(bash_ok(&cluster, "raftq schedule show nightly | grep -c '^run.*missed'"), "7\n");
+    assert!(warns());
+    eventually("the hook is submitted", SOON, || (session.get("/v1/jobs/2").status == 200).then_some(()));
+    assert!(bash_ok(&cluster, "raftq wait 2 && raftq logs 2").contains("7 slots from "));
+
+    let missed = &schedule["skipped_runs"];
+    let range = json!({"from": missed[0]["slot_at"], "to": schedule["last"]["slot_at"], "missing": true});
+    let runs = session.post("/v1/schedules/nightly/backfill", &range).ok()["runs"].take();
+    assert_eq!([&runs[0]["id"], &runs[6]["id"], &runs[7]], [&json!(3), &json!(9), &Value::Null], "one hook: {runs}");
+    assert_eq!(session.get("/v1/schedules/nightly").ok()["skipped_runs"], Value::Null);
+    assert!(!warns());
+}
+
+#[test]
+fn backfilled_and_manual_runs_take_turns_and_a_failure_ends_a_turn() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    bash_ok(&cluster, "raftq schedule create a --cron @daily --paused -q q --kind x --args 0");
+    bash_ok(&cluster, "raftq schedule create b --cron @daily --paused --overlap skip -q q --kind x --args 0");
+
+    let backfill = |name: &str| format!("raftq schedule backfill {name} --from 2020-01-01 --to 2020-01-02");
+    for script in [backfill("a"), format!("raftq schedule run b && {} && raftq schedule run b", backfill("b"))] {
+        for id in bash_ok(&cluster, &script).lines() {
+            let grants = session.claim_with(json!({"max": 9, "start": true}));
+            assert_eq!(Vec::from_iter(grants.iter().map(|grant| grant.job.to_string())), [id]);
+            session.fail(&grants[0], "error");
+        }
+    }
+}
+
+#[test]
+fn backfill_reads_and_prints_dates_in_the_zone_of_the_schedule() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq schedule create n --cron '30 2 * * *' --time-zone Europe/Berlin --paused -- true");
+
+    let backfill = "TZ=America/Los_Angeles raftq schedule backfill n --from 2020-01-02 --to 2020-01-02 --dry-run";
+
+    assert_eq!(bash_ok(&cluster, backfill), "2020-01-02 02:30:00 CET\n");
+}
+
+#[test]
+fn backfill_of_missing_runs_from_before_a_change_of_times_is_rejected() {
+    let cluster = Cluster::of_one();
+    let define =
+        |cron: &str| bash_ok(&cluster, &format!("raftq schedule create n --cron '{cron}' --paused --replace -- true"));
+    let backfill = "raftq schedule backfill n --from 2020-01-01 --to 2020-01-03";
+    define("0 1 * * *");
+    define("30 2 * * *");
+    assert_eq!(bash_ok(&cluster, &format!("{backfill} --missing")).lines().count(), 3);
+
+    define("0 4 * * *");
+    let rejected = bash(&cluster, &format!("{backfill} --missing"));
+
+    assert_eq!((rejected.code, &*rejected.stdout), (2, ""));
+    assert!(rejected.stderr.contains("the schedule's times changed at"), "{}", rejected.stderr);
+    assert_eq!(bash_ok(&cluster, backfill).lines().count(), 3);
+}
+
+fn cluster_with_test_clock() -> Cluster {
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_shell_prelude("export RAFTQ_TEST_CLOCK=1");
+    cluster.start_all();
+    cluster.settle();
+    cluster
 }

@@ -262,7 +262,14 @@ fn advance_schedule_while_its_run_continues_skips_the_slot() {
     let due = DueSlot { at, text: "now".into(), missed: false };
     for (to, slot) in [(NextSlot::Slot(at), None), (NextSlot::Never, Some(due))] {
         let schedule = replica.state.schedules().all().get("poll").expect("the schedule exists");
-        let advance = ScheduleAdvance { name: "poll".into(), version: schedule.version, from: schedule.next, to, slot };
+        let advance = ScheduleAdvance {
+            name: "poll".into(),
+            version: schedule.version,
+            from: schedule.next,
+            to,
+            slot,
+            missed: None,
+        };
         replica.accept(Command::Schedule(ScheduleChange::Advance(advance)));
     }
     assert_eq!(replica.state.schedules().all().get("poll").map(|schedule| schedule.skipped), Some(1));

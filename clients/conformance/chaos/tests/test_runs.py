@@ -33,6 +33,8 @@ def member(terminal, **fields):
 
 def add_schedule(node, terminal, *options):
     node.administer("schedule", "add", terminal.name, "--queue", terminal.name, "--kind", "run", "--args", "0", *options)
+    # These tests claim several backfilled runs at once.
+    node.administer("limit", "set", f"schedule.{terminal.name}", "100")
 
 
 def schedule(node, terminal, command, *options):

@@ -168,6 +168,9 @@ pub struct ScheduleView {
     /// The newest run of up to 20 latest occurrences, oldest first. A list of over 100 schedules has fewer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs: Option<Vec<ScheduleRunView>>,
+    /// The recent occurrences that have submitted no job and have not been backfilled, oldest first. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped_runs: Vec<TakenView>,
     /// Whether `overlap: skip` also considers the batches of earlier runs. Omitted if false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub whole_run: Option<bool>,
@@ -182,7 +185,7 @@ pub struct TakenView {
     /// When the occurrence was processed.
     pub taken_at: u64,
     /// `existed`: a live job had the unique key. `overlapped`: the previous job was still waiting or running. `missed`:
-    /// there was no leader.
+    /// the cluster was down, had no leader, or was drained.
     #[cfg_attr(test, schemars(extend("enum" = ["submitted", "existed", "overlapped", "missed", "refused"])))]
     pub outcome: Box<str>,
     /// The submitted job, or the job that prevented the submission.
@@ -234,6 +237,7 @@ impl ScheduleView {
             spec: None,
             application: None,
             runs: None,
+            skipped_runs: Vec::new(),
             whole_run: None,
         }
     }

@@ -14,7 +14,7 @@ use raftq_types::{
     limits,
     notice::FailureNotice,
     refusal::{ClusterLimit, Constraint, Refusal, StateCause},
-    schedule::{NextSlot, Overlap, Schedule, SlotOutcome, Taken, Timing},
+    schedule::{MissedSlots, NextSlot, Overlap, Schedule, SlotOutcome, Taken, Timing},
 };
 
 use crate::{
@@ -26,6 +26,14 @@ use crate::{
 
 /// The source of the reason that a schedule's jobs carry.
 const REASON_SOURCE: &str = "schedule";
+
+/// Why a schedule submits a job.
+#[derive(Clone, Copy)]
+enum Trigger {
+    Due(WallMs),
+    Manual,
+    Backfill(WallMs),
+}
 
 pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
     let authorized = match change {
@@ -214,6 +222,9 @@ pub(super) fn remove(context: &mut ApplyContext, name: &Arc<str>) -> Result<(), 
     if covers_whole_run(context, name) {
         context.state.changes.delete(keys::WholeRunOverlap(name.clone()));
     }
+    if context.state.rules().schedules_account_for_slots && context.read(keys::SkippedSlots(name.clone())).is_some() {
+        context.state.changes.delete(keys::SkippedSlots(name.clone()));
+    }
     context.discard_runs(name);
     context.state.owners.release_schedule(&mut context.state.changes, name);
     Ok(())
@@ -253,8 +264,14 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
     let mut advanced = Schedule { next: to.to, ..schedule };
     if let Some(slot) = &to.slot {
         check_slot(context, &advanced, slot)?;
+        if let Some(missed) = &to.missed {
+            advanced.skipped += missed.count;
+            record_missed(context, &to.name, missed, slot.at);
+        }
+
         let outcome = fire_slot(context, &to.name, &advanced, slot);
         match &outcome {
+            SlotOutcome::Missed if to.missed.is_some() => {}
             SlotOutcome::Missed => {
                 let explanation = format!("slot {} was missed", slot.text).into();
                 let notice = FailureNotice::Slot { schedule: to.name.clone(), at: slot.at, why: explanation };
@@ -281,6 +298,9 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
         record_outcome(&mut advanced, &outcome);
         let taken = Taken { slot: slot.at, at: context.wall(), outcome };
         emit_event(context, &to.name, ScheduleEvent::Taken(Box::new(taken.clone())));
+        if !matches!(taken.outcome, SlotOutcome::Submitted(_)) {
+            record_skipped(context, &to.name, vec![taken.clone()]);
+        }
         if context.state.rules().schedule_spans {
             advanced.remember(to.from, slot.at);
         }
@@ -289,6 +309,31 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
 
     store(context, &to.name, advanced);
     Ok(())
+}
+
+/// Gives the slots before `due` their outcome, with one notice for all of them.
+fn record_missed(context: &mut ApplyContext, name: &Arc<str>, missed: &MissedSlots, due: WallMs) {
+    let at = context.wall();
+    let slots: Vec<Taken> =
+        missed.latest.iter().map(|&slot| Taken { slot, at, outcome: SlotOutcome::Missed }).collect();
+    for slot in &slots {
+        emit_event(context, name, ScheduleEvent::Taken(Box::new(slot.clone())));
+    }
+    record_skipped(context, name, slots);
+
+    let notice = FailureNotice::Slot { schedule: name.clone(), at: due, why: missed.notice.clone() };
+    notices::record_skipped_slot(context, name, notice);
+}
+
+fn record_skipped(context: &mut ApplyContext, name: &Arc<str>, slots: Vec<Taken>) {
+    if !context.state.rules().schedules_account_for_slots {
+        return;
+    }
+
+    let mut skipped = context.read(keys::SkippedSlots(name.clone())).unwrap_or_default();
+    skipped.extend(slots);
+    skipped.drain(..skipped.len().saturating_sub(limits::RECENT_RUNS));
+    context.state.changes.put(keys::SkippedSlots(name.clone()), skipped);
 }
 
 /// Rejects a slot that is not due or was already processed, regardless of the leader's clock or calendar. A valid slot
@@ -314,7 +359,7 @@ fn fire_slot(context: &mut ApplyContext, name: &str, schedule: &Schedule, slot: 
     if let (Overlap::Skip, Some(job)) = (schedule.overlap, unfinished_run(context, name, schedule)) {
         return SlotOutcome::Overlapped(job);
     }
-    match submit(context, name, schedule, Some(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
+    match submit(context, name, schedule, Trigger::Due(slot.at), &format!("schedule {name}, slot {}", slot.text)) {
         Ok(Submitted { id, outcome: SubmitOutcome::Created }) => SlotOutcome::Submitted(id),
         Ok(Submitted { id, .. }) => SlotOutcome::Existed(id),
         Err(refusal) => SlotOutcome::Refused(refusal.for_level(context.state.rules())),
@@ -345,14 +390,14 @@ fn is_in_progress(context: &ApplyContext, job: JobId) -> bool {
     context.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable())
 }
 
-/// Submits a job immediately, even if the schedule is paused or its last job is still running.
+/// Submits a job immediately, even if the schedule is paused.
 fn run(context: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
     let schedule = match find_schedule(context, name) {
         Ok(schedule) => schedule,
         Err(refusal) => return CommandResponse::Refused(refusal),
     };
     let explanation = format!("schedule {name}, asked for by {}", context.principal);
-    match submit(context, name, &schedule, None, &explanation) {
+    match submit(context, name, &schedule, Trigger::Manual, &explanation) {
         Ok(submitted) => {
             let last_job = Some(submitted.id);
             store(context, name, Schedule { last_job, ..schedule });
@@ -369,19 +414,25 @@ fn backfill(context: &mut ApplyContext, name: &str, slot: &DueSlot) -> Result<Su
         return Err(Constraint::SlotNotDue.at("slot"));
     }
     let explanation = format!("schedule {name}, slot {}, backfilled by {}", slot.text, context.principal);
-    submit(context, name, &schedule, Some(slot.at), &explanation)
+    submit(context, name, &schedule, Trigger::Backfill(slot.at), &explanation)
 }
 
 fn submit(
     context: &mut ApplyContext,
     name: &str,
     schedule: &Schedule,
-    slot: Option<WallMs>,
+    trigger: Trigger,
     explanation: &str,
 ) -> Result<Submitted, Refusal> {
     if let Some(refusal) = context.state.drain.refusal() {
         return Err(refusal);
     }
+    let slot = match trigger {
+        Trigger::Due(slot) | Trigger::Backfill(slot) => Some(slot),
+        Trigger::Manual => None,
+    };
+    let takes_turns = schedule.overlap == Overlap::Skip || matches!(trigger, Trigger::Backfill(_));
+
     let mut spec = spec_of(context, name);
     let job = Arc::make_mut(&mut spec);
     job.name.get_or_insert_with(|| name.into());
@@ -391,6 +442,9 @@ fn submit(
     job.schedule = context.state.rules().runs_own_batches.then(|| name.into());
     job.reasons.truncate(limits::REASONS_KEPT as usize - 1);
     job.reasons.push(Reason { source: REASON_SOURCE.into(), text: explanation.into(), at: context.wall() });
+    if takes_turns && context.state.rules().schedules_account_for_slots {
+        add_turn_limit(job, name);
+    }
     let submitted = submit::submit_scheduled(context, spec)?;
 
     // These policies let an existing job run the new slot.
@@ -401,6 +455,16 @@ fn submit(
         context.record_run(submitted.id, &stored);
     }
     Ok(submitted)
+}
+
+/// Lets one of the schedule's jobs run at a time. Otherwise, the scripts of a backfill could occupy every slot while they
+/// wait for their own jobs. A dependency on the previous job would stop all later jobs at the first failure.
+fn add_turn_limit(job: &mut Spec, schedule: &str) {
+    let name = format!("schedule.{schedule}");
+    let name = limits::truncate_text(&name, limits::NAME_BYTES_MAX);
+    if job.limits.len() < limits::LIMITS_PER_JOB_MAX && job.limits.iter().all(|(other, _)| **other != *name) {
+        job.limits.push((name.into(), Some(1)));
+    }
 }
 
 fn record_outcome(schedule: &mut Schedule, outcome: &SlotOutcome) {

@@ -5,6 +5,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq_types::{
     ids::{JobId, WallMs},
     job::{Job, JobState, Status},
+    limits::RECENT_RUNS,
+    schedule::Taken,
 };
 
 use crate::{
@@ -50,6 +52,17 @@ impl State {
     /// Returns the runs of up to `limit` latest slots, oldest first.
     pub fn recent_runs(&self, rows: &dyn RowReader, name: &Arc<str>, limit: usize) -> Vec<RunSummary> {
         self.recent_run_jobs(rows, name, limit).into_iter().filter_map(|job| self.schedule_run(rows, job)).collect()
+    }
+
+    /// Returns the recent slots that have submitted no job and have not been backfilled, oldest first.
+    pub fn skipped_slots(&self, rows: &dyn RowReader, name: &Arc<str>) -> Vec<Taken> {
+        let Some(mut slots) = self.changes.read(rows, keys::SkippedSlots(name.clone())) else { return Vec::new() };
+        let runs = self.run_history(rows, name).recent;
+
+        // A slot before the recent runs may have a backfill that is no longer among them.
+        let first = runs.first().filter(|_| runs.len() == RECENT_RUNS).map(|(slot, _)| *slot);
+        slots.retain(|skipped| Some(skipped.slot) > first && runs.iter().all(|(slot, _)| *slot != skipped.slot));
+        slots
     }
 
     /// Returns the jobs of [`Self::recent_runs`].

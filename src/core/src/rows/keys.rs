@@ -212,6 +212,8 @@ macro_rules! row_keys {
             DiscardedRuns(schedule: Arc<str>) = SETTINGS 80 Independent;
             /// A schedule whose overlap policy also considers the batches of its runs.
             WholeRunOverlap(schedule: Arc<str>) = SETTINGS 81 Independent;
+            /// The latest slots of a schedule that have submitted no job, oldest first.
+            SkippedSlots(schedule: Arc<str>) = SETTINGS 117 Independent;
             /// The entry in which an implicit limit group was last in use while its table was full. Requires feature
             /// level 15.
             LimitUsedAt(name: Arc<str>) = SETTINGS 82 Independent;

@@ -45,7 +45,7 @@ use raftq_types::{
     job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
     needs::LearnedUsage,
     notice::FailureNotice,
-    schedule::{Schedule, TakenSpan},
+    schedule::{Schedule, Taken, TakenSpan},
     settings::{ClusterPolicy, Drain, Pool},
     stream::StreamEvent,
     template::SubmittedAt,
@@ -193,6 +193,8 @@ pub enum Row {
     BatchOwners(batches::BatchOwners),
     /// Like [`Row::LimitGroup`], with the sources of its values. Requires feature level 16.
     SourcedLimitGroup(Box<LimitGroup>, LimitSources),
+    /// Requires feature level 16.
+    SkippedSlots(Vec<Taken>),
 }
 
 impl Row {

@@ -13,7 +13,7 @@ use raftq_types::{
     job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, OpResult, Reason, Spec, Status},
     needs::LearnedUsage,
     notice::FailureNotice,
-    schedule::Schedule,
+    schedule::{Schedule, Taken},
     settings::{ClusterPolicy, Drain, Pool},
     stream::StreamEvent,
     template::SubmittedAt,
@@ -120,6 +120,7 @@ values! {
     // Runs of schedules
     keys::RunHistory => RunHistory(Box<RunHistory>);
     keys::RunRecord => RunRecord(Box<RunRecord>);
+    keys::SkippedSlots => SkippedSlots(Vec<Taken>);
 
     // Workflows
     workflow::StepKey => Step(Box<Step>);

@@ -264,6 +264,7 @@ impl State {
                 | RowKey::NextBatch(_)
                 | RowKey::BatchOwners(_)
                 | RowKey::RunHistory(_)
+                | RowKey::SkippedSlots(_)
                 | RowKey::RunRecord(_)
                 | RowKey::RunOfSchedule(..)
                 | RowKey::CountedRunBatch(..)

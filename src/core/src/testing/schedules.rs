@@ -70,6 +70,7 @@ fn advance(args: &mut ScriptArgs, known: &Schedules) -> ParseResult<ScheduleAdva
         from: args.lookup_parse("from")?.map_or(from, |ms| next(Some(ms))),
         to: next(args.lookup_parse("to")?),
         slot,
+        missed: None,
     })
 }
 

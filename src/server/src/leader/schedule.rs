@@ -7,7 +7,7 @@
 //! The leader pauses all schedules while its wall clock differs too much from the other members' clocks, or has not
 //! been compared with them (docs/reference/cron.md, Clock skew).
 
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{iter::successors, ops::Bound, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use raftq_common::clock::Clock;
@@ -17,7 +17,8 @@ use raftq_types::{
     command::{Command, DueSlot, ScheduleAdvance, ScheduleChange, panic_record::BackgroundTask},
     ids::WallMs,
     job::LeaderTerm,
-    schedule::{Missed, NextSlot, Schedule},
+    limits::RECENT_RUNS,
+    schedule::{Missed, MissedSlots, NextSlot, Schedule},
 };
 use tokio::{
     sync::watch,
@@ -37,6 +38,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const CHUNK: usize = 256;
 /// A slot is missed if its job is not submitted within this time. A failover takes less time.
 const LATE_MS_MAX: u64 = 60_000;
+/// Counting stops at this many missed slots, because each takes a search of the calendar.
+const MISSED_COUNTED_MAX: usize = 1_000;
 /// If the wall clock moves by more than this relative to the monotonic clock, the clock was set. NTP adjusts a clock in
 /// smaller steps.
 const CLOCK_JUMP_MS: u128 = 1_000;
@@ -59,14 +62,15 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
         review.detect_clock_jump(clock);
 
         let now = WallMs(clock.wall_ms());
-        let due_schedules = queue.with_state(|state, _| {
+        let (due_schedules, records_missed) = queue.with_state(|state, _| {
             let mut due_schedules = to_advance(state, now, CHUNK);
             due_schedules.extend(review.next_chunk(state.schedules(), now));
             due_schedules.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
-            due_schedules
+            (due_schedules, state.rules().schedules_account_for_slots)
         });
 
         let steps = due_schedules.iter().map(|(name, schedule)| next_step(name, schedule, now));
+        let steps = steps.map(|step| if records_missed { step } else { ScheduleAdvance { missed: None, ..step } });
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
     }
@@ -133,6 +137,7 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs) -> ScheduleAdvan
         from: schedule.next,
         to: NextSlot::Never,
         slot: None,
+        missed: None,
     };
     let calendar = match Calendar::from_timing(&schedule.timing, schedule.defined_at) {
         Ok(calendar) => calendar,
@@ -143,15 +148,38 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs) -> ScheduleAdvan
     };
 
     let to = next_slot(schedule, &calendar, now).map_or(NextSlot::Never, NextSlot::Slot);
-    let due = match schedule.next {
-        NextSlot::Slot(first) => latest_due_slot(schedule, &calendar, first, now),
-        NextSlot::Unplanned | NextSlot::Never => None,
-    };
-    let Some(at) = due else { return ScheduleAdvance { to, ..unchanged } };
+    let NextSlot::Slot(first) = schedule.next else { return ScheduleAdvance { to, ..unchanged } };
+    let Some(at) = latest_due_slot(schedule, &calendar, first, now) else { return ScheduleAdvance { to, ..unchanged } };
 
     let late = now.0.saturating_sub(at.0) > LATE_MS_MAX;
-    let missed = late && schedule.missed == Missed::Skip;
-    ScheduleAdvance { to, slot: Some(DueSlot { at, text: calendar.format_slot(at).into(), missed }), ..unchanged }
+    let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: late && schedule.missed == Missed::Skip };
+    let missed = missed_slots(schedule, &calendar, first, &slot).map(Box::new);
+    ScheduleAdvance { to, slot: Some(slot), missed, ..unchanged }
+}
+
+/// The slots from `first` on that precede `due` and were not taken before.
+fn missed_slots(schedule: &Schedule, calendar: &Calendar, first: WallMs, due: &DueSlot) -> Option<MissedSlots> {
+    if first >= due.at {
+        return None;
+    }
+
+    let before = |slot: &WallMs| latest_due_slot(schedule, calendar, first, WallMs(slot.0.checked_sub(1)?));
+    let mut latest: Vec<WallMs> = successors(before(&due.at), before).take(RECENT_RUNS).collect();
+    latest.reverse();
+    let last = if due.missed { due.at } else { *latest.last()? };
+
+    let after = |slot: &WallMs| next_slot(schedule, calendar, *slot);
+    let oldest = after(&WallMs(first.0.saturating_sub(1))).filter(|slot| *slot < due.at)?;
+    let count = successors(Some(oldest), after).take_while(|slot| *slot < due.at).take(MISSED_COUNTED_MAX).count();
+
+    let from = calendar.format_slot(oldest);
+    let to = calendar.format_slot(last);
+    let notice = match count + usize::from(due.missed) {
+        1 => format!("slot {from} was missed"),
+        total if count < MISSED_COUNTED_MAX => format!("{total} slots from {from} to {to} were missed"),
+        total => format!("at least {total} slots from {from} to {to} were missed"),
+    };
+    Some(MissedSlots { count: count as u64, latest, notice: notice.into() })
 }
 
 /// The first slot after `now` that was not taken before. After the wall clock was set back, a slot must not be taken
@@ -232,6 +260,27 @@ mod tests {
         check(&hourly(Missed::Skip, due), HOUR + LATE_MS_MAX + 1, Some((HOUR, true)), 2 * HOUR);
         check(&hourly(Missed::Once, due), 5 * HOUR - 1, Some((4 * HOUR, false)), 5 * HOUR);
         check(&hourly(Missed::Skip, due), 5 * HOUR + 1, Some((5 * HOUR, false)), 6 * HOUR);
+    }
+
+    #[test]
+    fn step_after_an_outage_names_the_earlier_occurrences() {
+        let missed =
+            |policy, now| next_step(&"s".into(), &hourly(policy, NextSlot::Slot(WallMs(HOUR))), WallMs(now)).missed;
+        assert_eq!(missed(Missed::Once, 2 * HOUR - 1), None);
+
+        let three = missed(Missed::Once, 5 * HOUR - 1).unwrap();
+        assert_eq!(three.count, 3);
+        assert_eq!(three.latest, [HOUR, 2 * HOUR, 3 * HOUR].map(WallMs));
+        assert_eq!(&*three.notice, "3 slots from 1970-01-01 01:00:00 UTC to 1970-01-01 03:00:00 UTC were missed");
+
+        let with_due_slot = missed(Missed::Skip, 5 * HOUR - 1).unwrap();
+        assert_eq!(with_due_slot.latest, three.latest);
+        assert!(with_due_slot.notice.starts_with("4 slots"), "{with_due_slot:?}");
+
+        let century = missed(Missed::Once, 876_000 * HOUR).unwrap();
+        assert_eq!(century.latest.len(), RECENT_RUNS);
+        assert_eq!(century.latest.last(), Some(&WallMs(875_999 * HOUR)));
+        assert!(century.notice.starts_with("at least 1000 slots"), "{century:?}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Keeps a command out of the log while a member may be unable to decode it, because that member would stop.
 
 use crate::{
-    command::Command,
+    command::{Command, ScheduleChange},
     feature_level::FeatureLevel,
     refusal::{Refusal, StateCause},
 };
@@ -15,13 +15,14 @@ impl Command {
         }
     }
 
-    /// Returns the name of a variant or field in this command that the newest level has added. Level 16 has added none.
+    /// Returns the name of a variant or field in this command that the newest level has added.
     fn newest_feature(&self) -> Option<&'static str> {
         match self {
             Self::Chunk { command, .. }
             | Self::IfVersion { command, .. }
             | Self::As(_, command)
             | Self::Anonymous(command) => command.newest_feature(),
+            Self::Schedule(ScheduleChange::Advance(step)) if step.missed.is_some() => Some("recording missed runs"),
             _ => None,
         }
     }

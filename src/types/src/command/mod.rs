@@ -35,7 +35,7 @@ use crate::{
     rate::Rate,
     refusal::Refusal,
     resources::DeviceIds,
-    schedule::{Missed, NextSlot, Overlap, Timing},
+    schedule::{Missed, MissedSlots, NextSlot, Overlap, Timing},
     text,
 };
 
@@ -545,7 +545,7 @@ pub struct Definition {
 extended_layout!(Definition { timing, missed, overlap, [paused], spec } adds { whole_run });
 
 /// Advances a schedule to its next occurrence.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScheduleAdvance {
     pub name: Arc<str>,
     /// The version of the definition from which the leader computed the occurrences.
@@ -554,7 +554,11 @@ pub struct ScheduleAdvance {
     pub to: NextSlot,
     /// The due occurrence, or `None` if the leader is only planning the first occurrence.
     pub slot: Option<DueSlot>,
+    /// The occurrences before `slot` that have passed without a step. Requires feature level 16.
+    pub missed: Option<Box<MissedSlots>>,
 }
+
+extended_layout!(ScheduleAdvance { name, version, from, to, [slot] } adds { missed });
 
 /// A due occurrence of a schedule. If several have passed, this is the most recent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -304,7 +304,8 @@ fn start_run_at(replica: &mut Replica, name: &str, at: WallMs) -> JobId {
         overlap: Overlap::Allow,
         whole_run: false,
         paused: Some(true),
-        spec: Arc::new(spec()),
+        // These tests start several backfilled runs at once.
+        spec: Arc::new(Spec { limits: vec![(format!("schedule.{name}").into(), Some(100))], ..spec() }),
     };
     let put = ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: false };
     replica.accept(Command::Schedule(put));

@@ -79,7 +79,9 @@ fn may_be_left(model: &Model, key: &RowKey, row: &Row) -> bool {
         RowKey::Memberships(id) | RowKey::AwaitedBatches(id) | RowKey::Guest(_, id) => {
             return model.jobs.contains_key(id);
         }
-        RowKey::RunHistory(name) | RowKey::RunOfSchedule(name, _) => return model.schedules.contains_key(name),
+        RowKey::RunHistory(name) | RowKey::RunOfSchedule(name, _) | RowKey::SkippedSlots(name) => {
+            return model.schedules.contains_key(name);
+        }
         RowKey::Workflow(id, ..) if matches!(row, Row::Lineage(_)) => return model.jobs.contains_key(id),
         RowKey::RunRecord(_) => return !model.schedules.is_empty(),
         RowKey::NotPlain(span) => {

@@ -226,6 +226,9 @@ impl Model {
         spec.reasons.push(Reason { source: "schedule".into(), text: why.into(), at: self.now.wall });
         spec.slot = slot;
         spec.schedule = Some(name.into());
+        if schedule.definition.overlap == Overlap::Skip {
+            spec.limits.push((format!("schedule.{name}").into(), Some(1)));
+        }
 
         // One failure must not stop a schedule, so by default a failed job does not hold its key.
         let plans = self.plan(&[Ok(Arc::new(spec))], OnConflict::AddIfFailed, &[]);

@@ -1,16 +1,19 @@
 //! `raftq schedule backfill`: submits a schedule's job for past times.
 
-use jiff::tz::TimeZone;
+use std::ops::Range;
+
 use raftq_api::{
     BackfillRequest,
     endpoints::{BackfillSchedule, ShowSchedule},
 };
+use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::clock::Clock;
+use raftq_types::ids::WallMs;
 use serde_json::json;
 
 use crate::{
     context::CliContext,
-    error::{CliResult, ExitKind},
+    error::{CliError, CliResult, ExitKind},
     output::format::pluralize,
     parse::units,
 };
@@ -20,13 +23,13 @@ pub struct BackfillArgs {
     /// Schedule name
     #[arg(value_parser = units::parse_name)]
     pub(super) name: String,
-    /// Start of the range, such as yesterday, 3d, 2026-12-20 or 2026-12-20T02:30:00Z. Dates are in your local
-    /// time zone
-    #[arg(long, value_name = "TIME", value_parser = units::parse_since)]
-    from: u64,
+    /// Start of the range, such as yesterday, 3d, 2026-12-20 or 2026-12-20T02:30:00Z. Dates are in the schedule's
+    /// time zone, or in yours if it has a fixed interval
+    #[arg(long, value_name = "TIME", value_parser = check_time)]
+    from: String,
     /// End of the range, which includes this time or day [default: now]
-    #[arg(long, value_name = "TIME", value_parser = parse_end)]
-    to: Option<u64>,
+    #[arg(long, value_name = "TIME", value_parser = check_time)]
+    to: Option<String>,
     /// Submit only for the times that have no run, or whose run has failed or was canceled
     #[arg(long)]
     missing: bool,
@@ -37,13 +40,19 @@ pub struct BackfillArgs {
 
 pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
     let now = Clock::system().wall_ms();
+    let zone = context.request(ShowSchedule(args.name.clone())).send().await?.time_zone;
+    let reference = match zone {
+        Some(zone) => ReferenceTime::new(WallMs(now), Some(&zone)).map_err(|error| CliError::Rejected(error.into()))?,
+        None => units::reference_time(),
+    };
+
+    let end = args.to.map(|to| parse_period(&reference, &to)).transpose()?;
     let request = BackfillRequest {
-        from: args.from,
-        to: args.to.unwrap_or(now).min(now),
+        from: parse_period(&reference, &args.from)?.start,
+        to: end.map_or(now, |period| (period.end - 1).min(now)),
         dry_run: args.dry_run,
         missing: args.missing.then_some(true),
     };
-    note_time_zone(context, &args.name, request).await;
     if !args.missing {
         note_kept_work(context, &args.name, request).await;
     }
@@ -62,7 +71,7 @@ pub async fn run(context: &CliContext, args: BackfillArgs) -> CliResult {
         });
     }
     for run in response.runs {
-        let time = units::format_time_with_zone(run.slot_at);
+        let time = reference.format(WallMs(run.slot_at));
         let Some(id) = run.id else {
             context.output.line(&time)?;
             continue;
@@ -93,23 +102,16 @@ async fn note_kept_work(context: &CliContext, name: &str, mut request: BackfillR
     }
 }
 
-/// Says how the range was read, because a date can mean another day in the schedule's time zone.
-async fn note_time_zone(context: &CliContext, name: &str, range: BackfillRequest) {
-    let system_zone = TimeZone::system();
-    let own_zone = system_zone.iana_name().unwrap_or("the local time zone");
-    let from = units::format_time_with_zone(range.from);
-    let to = units::format_time_with_zone(range.to);
-    context.output.note(&format!("dates are read in {own_zone}, so the range is {from} to {to}"));
-
-    // The backfill itself reports a schedule that cannot be read.
-    let schedule = context.request(ShowSchedule(name.to_owned())).send().await;
-    let is_other = |zone: &str| zone.trim_start_matches("Etc/") != own_zone.trim_start_matches("Etc/");
-    if let Some(zone) = schedule.ok().and_then(|schedule| schedule.time_zone).filter(|zone| is_other(zone)) {
-        context.output.note(&format!("the schedule uses {zone}; to use its dates, set TZ={zone}"));
-    }
+/// Checks the syntax before the schedule's time zone is known.
+fn check_time(text: &str) -> Result<String, String> {
+    units::parse_since(text).map(|_| text.to_owned())
 }
 
-/// Returns the last millisecond of a period such as a day, or an exact time itself.
-fn parse_end(text: &str) -> Result<u64, String> {
-    Ok(units::parse_since(text)?.max(units::parse_until(text)?.saturating_sub(1)))
+/// Returns the milliseconds of a period such as a day, or the one millisecond of an exact time.
+fn parse_period(reference: &ReferenceTime, text: &str) -> Result<Range<u64>, CliError> {
+    let period = match reference.parse_span(text, Direction::Past) {
+        Some(period) => period,
+        None => units::parse_wall_time(text).map(|at| at..at).map_err(CliError::usage)?,
+    };
+    Ok(period.start..period.end.max(period.start.saturating_add(1)))
 }

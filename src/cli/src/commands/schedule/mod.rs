@@ -75,14 +75,15 @@ enum ScheduleCommand {
         name: String,
     },
     /// Submit the schedule's job now and print the job's ID
-    #[command(after_help = "A manual run ignores --overlap skip.\n\nExamples:\n  raftq schedule run nightly")]
+    #[command(after_help = "With --overlap skip, the job waits while another job of the schedule is running.\n\n\
+                            Examples:\n  raftq schedule run nightly")]
     Run {
         /// Schedule name
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
     /// Submit the schedule's job for each of its times in a past range, and print the jobs' IDs
-    #[command(after_help = "Each job finds its time in RAFTQ_SCHEDULED_AT. A backfill ignores --overlap. Without \
+    #[command(after_help = "Each job finds its time in RAFTQ_SCHEDULED_AT. The jobs run one at a time. Without \
                             --missing, it also repeats the runs that succeeded.\n\n\
                             Examples:\n  raftq schedule backfill nightly --from 2026-12-20 --to 2026-12-24")]
     Backfill(backfill::BackfillArgs),

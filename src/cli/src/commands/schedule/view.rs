@@ -79,9 +79,12 @@ pub fn describe(schedule: &ScheduleView, application: Option<&str>, now: u64) ->
     details
 }
 
-/// Returns a line for each recent run, newest first.
+/// Returns a line for each recent run, including those without a job, newest first.
 pub fn run_lines(schedule: &ScheduleView, format_time: fn(u64) -> String) -> Vec<String> {
-    runs(schedule).iter().rev().map(|run| format!("{}  {}", format_time(time_of(run)), run_outcome(run))).collect()
+    let mut outcomes: Vec<_> = runs(schedule).iter().map(|run| (time_of(run), run_outcome(run))).collect();
+    outcomes.extend(schedule.skipped_runs.iter().map(|slot| (slot.slot_at, outcome(slot))));
+    outcomes.sort_by_key(|(at, _)| *at);
+    outcomes.iter().rev().map(|(at, outcome)| format!("{}  {outcome}", format_time(*at))).collect()
 }
 
 pub fn reuse_warning(schedule: &ScheduleView) -> Option<String> {
@@ -127,14 +130,24 @@ fn last_result(schedule: &ScheduleView) -> Option<(u64, Cell)> {
 /// `2 of 14 failed`
 fn recent_outcomes(schedule: &ScheduleView) -> Cell {
     let runs = runs(schedule);
-    for state in [JobState::Failed, JobState::Canceled, JobState::Succeeded] {
-        let count = runs.iter().filter(|run| state_of(run) == Some(state)).count();
-        if count > 0 {
-            let text = format!("{count} of {} {}", runs.len(), state.label());
-            return Cell::new(text.as_str(), Style::for_state(Some(state)));
+    let in_state = |state| runs.iter().filter(|run| state_of(run) == Some(state)).count();
+    let without_job = |outcome| schedule.skipped_runs.iter().filter(|slot| &*slot.outcome == outcome).count();
+
+    // A run that `--overlap` or `--unique` has skipped was not meant to happen.
+    let total = runs.len() + without_job("missed") + without_job("refused");
+    let worst_first = [
+        (in_state(JobState::Failed), JobState::Failed.label(), JobState::Failed),
+        (without_job("missed"), "missed", JobState::Failed),
+        (without_job("refused"), "rejected", JobState::Failed),
+        (in_state(JobState::Canceled), JobState::Canceled.label(), JobState::Canceled),
+        (in_state(JobState::Succeeded), JobState::Succeeded.label(), JobState::Succeeded),
+    ];
+    match worst_first.into_iter().find(|(count, ..)| *count > 0) {
+        Some((count, label, state)) => {
+            Cell::new(format!("{count} of {total} {label}").as_str(), Style::for_state(Some(state)))
         }
+        None => Cell::from("-"),
     }
-    Cell::from("-")
 }
 
 /// `failed (job 17, 1 of its 40 jobs failed)`

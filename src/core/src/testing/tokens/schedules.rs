@@ -38,7 +38,8 @@ fn take_slot(replica: &mut TestReplica) -> Option<SlotOutcome> {
     for (from, to, slot) in
         [(NextSlot::Unplanned, NextSlot::Slot(now), None), (NextSlot::Slot(now), NextSlot::Slot(later), Some(slot))]
     {
-        let advance = ScheduleChange::Advance(ScheduleAdvance { name: "hourly".into(), version, from, to, slot });
+        let advance =
+            ScheduleChange::Advance(ScheduleAdvance { name: "hourly".into(), version, from, to, slot, missed: None });
         assert_eq!(apply_command(replica, Command::Schedule(advance)), CommandResponse::Done);
     }
     replica.state.schedules().all()["hourly"].last.clone().map(|taken| taken.outcome)

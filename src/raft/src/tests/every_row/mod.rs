@@ -110,7 +110,7 @@ async fn schedules(leader: &Node) {
     let steps =
         [(NextSlot::Unplanned, first, None), (first, second, slot(1, true)), (second, NextSlot::Never, slot(2, false))];
     for (from, to, slot) in steps {
-        let advance = ScheduleAdvance { name: "s".into(), version: Index(version), from, to, slot };
+        let advance = ScheduleAdvance { name: "s".into(), version: Index(version), from, to, slot, missed: None };
         propose_ok(leader, Command::Schedule(ScheduleChange::Advance(advance))).await;
     }
 }

@@ -55,7 +55,7 @@ pub struct HealthInputs<'a> {
     /// The problems with the members' certificates.
     pub certificates: Vec<HealthProblemView>,
     pub failing: Vec<FailingQueue>,
-    pub blocked_schedules: Vec<HealthProblemView>,
+    pub schedules: Vec<HealthProblemView>,
     /// The idle workers that have stopped claiming jobs, in order. Only the leader knows them.
     pub workers_without_claims: Vec<Box<str>>,
     /// Whether this node has just rejected writes because it is overloaded.
@@ -75,7 +75,7 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(failing_queue_problems(&inputs.failing));
     problems.extend(stuck_workers::stuck_worker_problems(state, scope));
     problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));
-    problems.extend(inputs.blocked_schedules);
+    problems.extend(inputs.schedules);
     problems.extend(queue_problems(state, now, scope));
 
     problems.sort_by_key(|problem| problem.level);

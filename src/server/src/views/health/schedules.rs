@@ -1,4 +1,4 @@
-//! Finds the schedules that keep skipping their runs because of one job.
+//! Finds the schedules that have missed runs, or keep skipping their runs because of one job.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use raftq_core::{
 use raftq_types::{
     ids::{JobId, WallMs},
     job::{Job, Status},
-    schedule::{Overlap, Schedule, SlotOutcome},
+    schedule::{Overlap, Schedule, SlotOutcome, Taken},
 };
 
 use super::{queues::largest_problems, to_sentence};
@@ -28,22 +28,46 @@ struct BlockingJob {
     submitted_at: WallMs,
 }
 
-pub fn blocked_schedule_problems(view: &impl Stepwise, scope: Option<&ReadScope>) -> Vec<HealthProblemView> {
+pub fn schedule_problems(view: &impl Stepwise, scope: Option<&ReadScope>) -> Vec<HealthProblemView> {
     let names: Vec<Arc<str>> = view.step(|state, _| {
-        let skipping = state.schedules().all().iter().filter(|(_, schedule)| !schedule.paused && schedule.skipped > 1);
+        let skipping = state.schedules().all().iter().filter(|(_, schedule)| !schedule.paused && schedule.skipped > 0);
         skipping.map(|(name, _)| Arc::clone(name)).collect()
     });
-    let found = view.select(names, |state, rows, name| Some((1, check_schedule(state, rows, &name, scope)?)));
-    largest_problems(found, "schedules keep skipping their runs")
+    let missed = view.select(names.clone(), |state, rows, name| Some((1, check_missed(state, rows, &name, scope)?)));
+    let blocked = view.select(names, |state, rows, name| Some((1, check_blocked(state, rows, &name, scope)?)));
+
+    let mut problems = largest_problems(blocked, "schedules keep skipping their runs");
+    problems.extend(largest_problems(missed, "schedules have missed runs"));
+    problems
 }
 
-fn check_schedule(
+/// Reports the runs that the schedule's last step has found missed, so the problem ends with the next run or a backfill.
+fn check_missed(
     state: &State,
     rows: &dyn RowReader,
     name: &Arc<str>,
     scope: Option<&ReadScope>,
 ) -> Option<HealthProblemView> {
-    let schedule = state.schedules().all().get(name)?;
+    let last = state.schedules().all().get(name)?.last.as_ref()?;
+    let is_news = |slot: &Taken| slot.outcome == SlotOutcome::Missed && slot.at == last.at;
+    if !state.skipped_slots(rows, name).iter().any(is_news)
+        || scope.is_some_and(|scope| !is_in_scope(rows, name, scope))
+    {
+        return None;
+    }
+
+    let message =
+        format!("Schedule {name} has missed runs. See `raftq schedule show {name}`, and backfill those that you need.");
+    Some(HealthProblemView::warning("schedule_missed", message))
+}
+
+fn check_blocked(
+    state: &State,
+    rows: &dyn RowReader,
+    name: &Arc<str>,
+    scope: Option<&ReadScope>,
+) -> Option<HealthProblemView> {
+    let schedule = state.schedules().all().get(name).filter(|schedule| schedule.skipped > 1)?;
     let last = schedule.last.as_ref()?;
     let BlockingJob { id, submitted_at } = match last.outcome {
         SlotOutcome::Existed(id) => BlockingJob { id, submitted_at: state.job(id)?.received_at },

@@ -21,10 +21,36 @@ pub fn add_recent_runs(view: &StateView, schedule: &mut ScheduleView, listed: us
     view.query(|reading| {
         let rows = &**reading.rows();
         let runs: Vec<_> = reading.state().recent_runs(rows, name, limit).iter().map(describe).collect();
+        let skipped = reading.state().skipped_slots(rows, name);
 
+        schedule.skipped_runs = skipped[skipped.len().saturating_sub(limit)..].iter().map(Into::into).collect();
         schedule.runs = (!runs.is_empty()).then_some(runs);
         schedule.whole_run = rows.read(keys::WholeRunOverlap(name.clone())).map(|()| true);
     });
+}
+
+/// Rejects a range that begins under an earlier timing, whose good runs would all look missing under the current one.
+pub fn check_same_timing(view: &StateView, name: &Arc<str>, calendar: &Calendar, from: WallMs) -> Result<(), Refusal> {
+    let changed_at = view.query(|reading| {
+        let (state, rows) = (reading.state(), &**reading.rows());
+        let schedule =
+            state.schedules().all().get(name).filter(|schedule| schedule.defined_at != schedule.created_at)?;
+
+        // Correcting the timing before the first run changes no history.
+        let history = state.run_history(rows, name);
+        let first_run = rows.read(keys::RunRecord(history.first_job));
+        let has_earlier_runs = history.unknown_through.is_some()
+            || (history.count > 0 && first_run.is_none_or(|run| run.submitted_at <= schedule.defined_at));
+        has_earlier_runs.then_some(schedule.defined_at)
+    });
+
+    let Some(changed_at) = changed_at.filter(|at| from < *at) else { return Ok(()) };
+    let message = format!(
+        "the schedule's times changed at {}, so its earlier runs would look missing; start the range after that, or \
+         backfill all runs of the days that you want to repeat",
+        calendar.format_slot(changed_at)
+    );
+    Err(Refusal::invalid("from", message.as_str()))
 }
 
 /// Returns those of the sorted slots that have no run, or whose newest run was unsuccessful.

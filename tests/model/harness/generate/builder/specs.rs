@@ -54,6 +54,7 @@ impl RequestBuilder {
             from,
             to: next.map_or(NextSlot::Never, |ms| NextSlot::Slot(WallMs(now.0 + ms))),
             slot: (from != NextSlot::Unplanned).then_some(slot),
+            missed: None,
         }
     }
 

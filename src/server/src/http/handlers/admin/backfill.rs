@@ -27,7 +27,10 @@ use crate::{
         },
     },
     views::{
-        queues::{schedule_runs::missing_slots, schedules::ScheduleWithRows},
+        queues::{
+            schedule_runs::{check_same_timing, missing_slots},
+            schedules::ScheduleWithRows,
+        },
         stepwise::Stepwise,
     },
 };
@@ -43,6 +46,7 @@ pub async fn backfill(
     let mut times = range.clone();
     if request.missing == Some(true) {
         let view = call.view().await?;
+        check_same_timing(&view, &name.as_str().into(), &calendar, WallMs(request.from))?;
         times = missing_slots(&view, &name.as_str().into(), &calendar, &range)?;
 
         // The slots that an earlier attempt has filled are no longer missing, but the response must list their jobs.

@@ -26,7 +26,7 @@ use crate::{
             self, HealthInputs,
             failing::{self, FailingQueue},
             reachability_unknown,
-            schedules::blocked_schedule_problems,
+            schedules::schedule_problems,
             unclaimed::CLAIM_GAP_MS_MAX,
         },
         jobs::read::{AtIndex, query_state},
@@ -78,7 +78,7 @@ pub async fn check_on_this_node(
         notes,
         certificates,
         failing,
-        blocked_schedules: blocked_schedule_problems(&view, scope.as_ref()),
+        schedules: schedule_problems(&view, scope.as_ref()),
         workers_without_claims: call.http.waiters.claims.workers_without_claims(claim_cutoff),
         is_shedding,
     };
