@@ -96,8 +96,8 @@ func TestSubmit_OrderDependentCall_BypassesTheQueue(t *testing.T) {
 	b.enqueue(b.ctx, echo.Spec("queued"))
 
 	for _, option := range []raftq.Option{
-		raftq.IdempotencyKey("own"), raftq.After(-1), raftq.AfterGroup("g"), raftq.AfterLabel("l"), raftq.Label("l"),
-		raftq.OnConflict(raftq.ConflictReplace),
+		raftq.IdempotencyKey("own"), raftq.After(-1), raftq.AfterGroup("g", raftq.AnyOutcome), raftq.AfterLabel("l"),
+		raftq.Label("l"), raftq.OnConflict(raftq.ConflictReplace),
 		raftq.Field("depends", []any{}),
 	} {
 		result := inBackground(func() error {

@@ -74,7 +74,8 @@ func (e *Error) Unwrap() []error { return e.causes }
 // A JobError reports that an awaited job did not succeed.
 type JobError struct {
 	JobID int64
-	// Status is [StatusBuried], [StatusError] or [StatusCanceled]. For a [Result], it can also be an unfinished status.
+	// Status is [StatusBuried], [StatusError] or [StatusCanceled], or [StatusBlocked] if a job that it needs is buried.
+	// For a [Result], it can also be an unfinished status.
 	Status Status
 	// Reason is a short identifier such as "error", "panic", "time" or "lost_contact".
 	Reason string

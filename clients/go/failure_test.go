@@ -16,7 +16,7 @@ func TestOnFailure_Error_FreesTheKeyAndUnblocksTheGroup(t *testing.T) {
 	e := onNode(t)
 	options := []raftq.Option{raftq.OnFailure(raftq.FailureError), raftq.Unique(e.queue)}
 	child := e.submit("", append(options, raftq.Group(e.queue))...)
-	parent := e.submit("parent", raftq.AfterGroup(e.queue))
+	parent := e.submit("parent", raftq.AfterGroup(e.queue, raftq.AnyOutcome))
 
 	e.work(failOnEmpty)
 
@@ -104,4 +104,31 @@ func TestSetSchedule_PausedSchedule_StaysPaused(t *testing.T) {
 	assertIs(t, e.client.PauseSchedule(e.ctx, schedule.Name), nil)
 	assertIs(t, e.client.SetSchedule(e.ctx, schedule), nil)
 	assertEqual(t, must(e.client.Schedules(e.ctx))[0].Paused, true)
+}
+
+func TestWait_BehindFailedJob_EndsAndNamesThatJob(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	member := e.submit("", raftq.Group(e.queue))
+	callback := e.submit("callback", raftq.AfterGroup(e.queue, raftq.StatusSuccess))
+
+	e.work(failOnEmpty)
+
+	failure := e.awaitFailure(callback)
+	assertEqual(t, failure.Status, raftq.StatusBlocked)
+	assertEqual(t, failure.Summary, fmt.Sprintf("job %d waits for job %d, which has failed", callback.ID, member.ID))
+}
+
+func TestAfterGroup_UnknownGroupOrUnstatedOutcome_IsRejected(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	submit := func(options ...raftq.Option) error {
+		return errorOf(echo.Submit(e.ctx, e.client, "", append(options, raftq.Queue(e.queue))...))
+	}
+
+	assertIs(t, submit(raftq.AfterGroup(e.queue, raftq.StatusSuccess)), raftq.ErrInvalid)
+	assertIs(t, e.client.StartBatch(e.ctx, e.queue), nil)
+	assertIs(t, submit(raftq.AfterGroup(e.queue, raftq.StatusSuccess)), nil)
+	assertIs(t, submit(raftq.AfterGroup(e.queue)), raftq.ErrInvalid)
+	assertIs(t, submit(raftq.AfterGroup(e.queue), raftq.Group(e.queue)), nil)
 }

@@ -45,6 +45,13 @@ func (c *Client) GroupInfo(ctx context.Context, name string) (*GroupInfo, error)
 	return record.toInfo(), nil
 }
 
+// StartBatch starts a new, empty batch, so that a job can depend on a group that may get no members. The previous batch
+// keeps its jobs and callbacks.
+func (c *Client) StartBatch(ctx context.Context, group string) error {
+	start := request{method: http.MethodPost, path: groupPath(group) + "/batches", body: []byte("{}"), parentJob: runningJob(ctx)}
+	return c.transport.do(ctx, start, nil)
+}
+
 // WaitGroup blocks until a group has settled. Only ctx limits the wait, which continues through failovers and outages.
 func (c *Client) WaitGroup(ctx context.Context, name string) (*GroupInfo, error) {
 	path := fmt.Sprintf("%s?wait_ms=%d", groupPath(name), longPollDuration.Milliseconds())

@@ -126,6 +126,14 @@ func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
 	if err != nil {
 		return nil, err
 	}
+	if record.stuck != "" {
+		info, err := c.JobInfo(ctx, record.ID)
+		if err != nil {
+			return nil, err
+		}
+		return info, &JobError{JobID: info.ID, Status: StatusBlocked, Reason: "dependency", Summary: record.stuck}
+	}
+
 	info := record.toInfo()
 	if info.Status != StatusSuccess {
 		return info, &JobError{JobID: info.ID, Status: info.Status, Reason: info.FailReason, Message: info.Error, Summary: info.Summary}
@@ -210,6 +218,9 @@ const jobFields = "id,kind,queue,name,state,status,title,index,params,attempts,m
 
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
+	// stuck names the buried job that keeps an awaited job blocked. Such a record has only its ID.
+	stuck string
+
 	ID                int64
 	Missing           bool
 	Kind, Queue, Name string

@@ -103,9 +103,12 @@ func AfterLabel(label string, statuses ...Status) Option {
 	return dependOn(Dependency{Label: label, Statuses: orSuccess(statuses)})
 }
 
-// AfterGroup makes the job wait until the earlier jobs of a [Group] have finished. With statuses, the job is canceled
-// unless the group has one of these outcomes. See [GroupInfo.Outcome]. A buried job has not finished, so consider
-// [FailureError] for the members.
+// AnyOutcome stands for all final statuses in [After] and [AfterGroup].
+const AnyOutcome Status = "any"
+
+// AfterGroup makes the job wait until the earlier jobs of a [Group] have finished, and cancels it unless the group has one of
+// these outcomes. See [GroupInfo.Outcome]. Only a member of the group can omit them, and then waits for its turn. A buried
+// job has not finished, so consider [FailureError] for the members.
 func AfterGroup(group string, statuses ...Status) Option {
 	return dependOn(Dependency{Group: group, Statuses: slices.Clone(statuses)})
 }

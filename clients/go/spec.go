@@ -81,7 +81,7 @@ type Dependency struct {
 	// Group selects the unfinished jobs of a group that were submitted earlier.
 	Group string
 	// Statuses lists the accepted outcomes. An empty list accepts [StatusSuccess] and [StatusError], or any outcome of a
-	// group.
+	// group. It must not be nil for a group that is not the job's own.
 	Statuses []Status
 }
 
@@ -93,11 +93,20 @@ func (d Dependency) MarshalJSON() ([]byte, error) {
 	} else if d.Group != "" {
 		target = "group:" + d.Group
 	}
+	if slices.Contains(d.Statuses, AnyOutcome) {
+		d.Statuses = []Status{StatusSuccess, StatusError, StatusCanceled}
+	}
 	return encodeJSON([]any{target, append([]Status{}, d.Statuses...)})
 }
 
 // MarshalJSON encodes the spec for the HTTP API.
 func (s Spec) MarshalJSON() ([]byte, error) {
+	for _, d := range s.Dependencies {
+		if d.Group != "" && d.Statuses == nil && !slices.Contains(s.Groups, d.Group) {
+			return nil, fmt.Errorf("cannot depend on group %q without an outcome: pass StatusSuccess or AnyOutcome", d.Group)
+		}
+	}
+
 	fields := map[string]any{"kind": s.Kind, "args": s.Args}
 	setNonzero(fields, "queue", s.Queue)
 	setNonzero(fields, "name", s.Name)

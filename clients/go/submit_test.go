@@ -118,7 +118,7 @@ func TestSubmitBatch_Dependencies_OverridePriorities(t *testing.T) {
 		step.Spec("a", raftq.Label("first")),
 		step.Spec("b", raftq.Priority(-1), raftq.AfterLabel("first")),
 		step.Spec("c", raftq.Priority(-2), raftq.After(-1), raftq.Group(e.queue)),
-		step.Spec("d", raftq.Priority(-3), raftq.AfterGroup(e.queue)),
+		step.Spec("d", raftq.Priority(-3), raftq.AfterGroup(e.queue, raftq.AnyOutcome)),
 	}}))
 
 	order := make(chan string, len(results))

@@ -53,7 +53,7 @@ type jobPoll struct {
 	interrupt context.CancelFunc
 }
 
-// wait returns a job once it has finished or is buried.
+// wait returns a job once it has finished, is buried, or is stuck behind a buried job.
 func (w *jobWaiter) wait(ctx context.Context, id int64) (*jobRecord, error) {
 	if id <= 0 {
 		return nil, missingJobError(id) // The node would reject the whole poll.
@@ -182,13 +182,22 @@ func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.
 	path := fmt.Sprintf("/v1/jobs?ids=%s&status=success,error,canceled,buried&wait_ms=%d&fields=",
 		strings.Join(slices.Compact(ids), ","), duration.Milliseconds())
 
-	var page jobPage[*jobRecord]
+	var page struct {
+		Jobs  []*jobRecord
+		Stuck []struct {
+			ID      int64
+			Message string
+		}
+	}
 	sentAt := time.Now()
 	err := w.transport.do(ctx, request{method: http.MethodGet, path: path + jobFields, longPoll: duration, persistent: true}, &page)
 	if err != nil {
 		return nil, err
 	}
 
+	for _, job := range page.Stuck {
+		page.Jobs = append(page.Jobs, &jobRecord{ID: job.ID, stuck: job.Message})
+	}
 	if len(page.Jobs) == 0 {
 		// A node that is shutting down responds without waiting.
 		sleep(ctx, rotationPeriod-time.Since(sentAt))

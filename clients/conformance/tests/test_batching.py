@@ -97,7 +97,7 @@ def test_submit_with_request_scoped_feature_is_never_merged(scenario: Scenario, 
         "once": batch | {"jobs": [job | {"unique": scenario.queue}], "once": True},
         "batch": batch,
         "relative": {"op": "submit", "job": job | {"depends": [[-1, ["success"]]]}},
-        "group": {"op": "submit", "job": job | {"depends": [[f"group:{scenario.queue}", []]]}},
+        "group": {"op": "submit", "job": job | {"groups": [scenario.queue], "depends": [[f"group:{scenario.queue}", []]]}},
         "token": {"op": "submit", "job": job, "token": token},
     }[feature]
     requests = numbered_submissions(scenario, range(24))

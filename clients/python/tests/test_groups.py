@@ -77,12 +77,13 @@ def test_group_dependency_runs_only_matching_callback(client: raftq.Client, queu
 
 
 def test_group_wait_with_blocked_member_times_out(client: raftq.Client, queue: str) -> None:
-    blocker = client.submit(queue=queue, body="x").bury()
+    blocker = client.submit(queue=queue, body="x")
     group = client.submit_array([0], sleep=0, depends=[(blocker.id, ["success"])])
 
     with pytest.raises(TimeoutError, match="1 waiting"):
         group.wait(0.1)
 
+    blocker.bury()
     (job,) = group.jobs
     assert [(reason["code"], reason["job"]) for reason in job.refresh().wait_reasons] == [("dependency", blocker.id)]
     assert [(cause["id"], cause["suspended"]) for cause in job.root_causes()] == [(blocker.id, "on_hold")]

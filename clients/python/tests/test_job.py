@@ -188,8 +188,29 @@ def test_blocked_job_names_its_buried_dependency(client: raftq.Client, queue: st
     member.bury()
     named = f"job {member.id} is buried"
     assert any(named in reason for reason in report.why())
-    with pytest.raises(TimeoutError, match=named):
-        report.wait(0.2)
+    with pytest.raises(raftq.JobFailed, match=f"waits for job {member.id}, which is on hold") as raised:
+        report.wait(60)
+    assert raised.value.status == "blocked"
+
+    stage = client.submit_array([0], queue=queue, body="x", depends=[(report.id, ["success"])])
+    with pytest.raises(raftq.GroupFailed, match=f"waits for job {member.id}"):
+        stage.wait(60)
+
+
+def test_dependency_on_unknown_group_or_without_outcome_is_rejected(client: raftq.Client, queue: str) -> None:
+    with pytest.raises(raftq.Invalid, match="there is no group"):
+        client.submit(queue=queue, body="x", depends=[[f"group:{queue}", ["success"]]])
+
+    group = client.submit_group([], group=queue)
+    with pytest.raises(ValueError, match="without an outcome"):
+        client.submit(queue=queue, body="x", depends=[group.dependency()])
+    assert client.submit(queue=queue, body="x", depends=[group.dependency("any")]).refresh().status == "queued"
+    assert client.submit(queue=queue, body="x", depends=[group.dependency()], groups=[queue]).refresh().status == "queued"
+
+
+def test_pause_unknown_queue_raises(client: raftq.Client, queue: str) -> None:
+    with pytest.raises(raftq.NotFound, match="cannot pause"):
+        client.pause(queue)
 
 
 def test_output_is_complete(client: raftq.Client) -> None:

@@ -79,7 +79,7 @@ def test_attached_node_starts_each_test_empty_and_runs_schedules(monkeypatch: py
                 client.submit(kind="abandoned", depends=[[running.id, ["success"]]])
                 client.enter_worker("dead")
                 client.request("POST", "/v1/claim", {"worker": {"id": "dead"}, "ids": [running.id], "start": True})
-                client.pause("reports")
+                client.request("PUT", "/v1/queues/reports", {"paused": True})
 
 
 def test_attach_without_test_clock_changes_nothing(client: raftq.Client, queue: str) -> None:

@@ -42,11 +42,14 @@ type SubmittedJob = Omit<Job, "sendSignal" | "deliverSignal" | "stream">;
 /** A submitted job, its ID, or an earlier request in the same batch. */
 export type JobReference = SubmittedJob | JobRequest | number;
 
-/** A job that must succeed first, a job with other accepted statuses, or a group with its accepted outcomes. */
+/**
+ * A job that must succeed first, a job with other accepted statuses, or a group with its accepted outcomes. Only a
+ * member of the group can omit those, and then waits for its turn.
+ */
 export type Dependency =
   | JobReference
-  | { job: JobReference; statuses: readonly FinalStatus[] }
-  | { group: string; statuses?: readonly FinalStatus[] };
+  | { job: JobReference; statuses: readonly FinalStatus[] | "any" }
+  | { group: string; statuses?: readonly FinalStatus[] | "any" };
 
 export interface JobOptions {
   /** Defaults to `default`. */

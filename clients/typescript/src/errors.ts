@@ -85,7 +85,8 @@ export class OutcomeUnknownError extends RaftqError {
 
 export interface JobFailure {
   jobId: number;
-  status: "buried" | "canceled" | "error";
+  /** `blocked` means that the job cannot run, because a job that it needs is buried. */
+  status: "blocked" | "buried" | "canceled" | "error";
   /** The job's `fail_reason`, such as `error` or `lost_contact`. */
   reason: string | null;
   /** The error text of the last attempt, usually a stack trace. */
@@ -94,7 +95,7 @@ export interface JobFailure {
   summary?: string | null | undefined;
 }
 
-/** The awaited job failed, was canceled or was put on hold. */
+/** The awaited job failed, was canceled, was put on hold, or needs such a job. */
 export class JobFailedError extends RaftqError implements JobFailure {
   static {
     brand(this, "JobFailedError");

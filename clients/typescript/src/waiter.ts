@@ -6,7 +6,7 @@
  */
 
 import type { Api } from "./api.js";
-import { RaftqError } from "./errors.js";
+import { JobFailedError, RaftqError } from "./errors.js";
 import { onAbort } from "./signals.js";
 import { afterCurrentTurn } from "./timers.js";
 import { Call } from "./transport/call.js";
@@ -23,6 +23,17 @@ const MIN_SHORT_POLL_MS = 100;
 const SELECTION = "status=success,error,canceled,buried&fields=id,status,fail_reason,ops";
 
 type ListedJob = SettledJob | { id: number; missing: true };
+
+/** A blocked job for which nothing that it needs can run. */
+interface StuckJob {
+  id: number;
+  message: string;
+}
+
+interface PollResponse {
+  jobs: ListedJob[];
+  stuck?: StuckJob[];
+}
 
 interface Caller {
   /** Set if the caller joined a poll in flight. The response can predate a retry, so the caller awaits the next poll. */
@@ -48,7 +59,7 @@ export class JobWaiter {
 
   constructor(private readonly api: Api) {}
 
-  /** Resolves when the job has finished or is buried. */
+  /** Resolves when the job has finished or is buried. Rejects if it is stuck behind a buried job. */
   async wait(id: number, signal: AbortSignal | undefined): Promise<SettledJob> {
     this.api.checkOpen();
     signal?.throwIfAborted();
@@ -120,8 +131,8 @@ export class JobWaiter {
     try {
       const ids = [...awaited.keys()].join(",");
       const call = new Call("GET", `/v1/jobs?ids=${ids}&${SELECTION}&wait_ms=${waitMs}`, { waitMs });
-      const { jobs } = await this.api.sendPatiently<{ jobs: ListedJob[] }>(call, poll.controller.signal);
-      for (const job of jobs) deliver(awaited, job);
+      const { jobs, stuck = [] } = await this.api.sendPatiently<PollResponse>(call, poll.controller.signal);
+      for (const job of [...jobs, ...stuck]) deliver(awaited, job);
       for (const [id, callers] of awaited) for (const caller of callers) this.#enqueue(id, caller);
     } catch (error) {
       for (const callers of awaited.values()) for (const caller of callers) caller.reject(error);
@@ -140,11 +151,12 @@ export class JobWaiter {
   }
 }
 
-function deliver(awaited: CallersByJob, job: ListedJob): void {
+function deliver(awaited: CallersByJob, job: ListedJob | StuckJob): void {
   for (const caller of awaited.get(job.id) ?? []) {
     if (caller.isLate) continue;
     if ("missing" in job) caller.reject(missingError(job.id));
-    else caller.resolve(job);
+    else if ("status" in job) caller.resolve(job);
+    else caller.reject(stuckError(job));
     removeCaller(awaited, job.id, caller);
   }
 }
@@ -152,6 +164,10 @@ function deliver(awaited: CallersByJob, job: ListedJob): void {
 function removeCaller(awaited: CallersByJob, id: number, caller: Caller): void {
   const callers = awaited.get(id);
   if (callers?.delete(caller) && callers.size === 0) awaited.delete(id);
+}
+
+function stuckError({ id, message }: StuckJob): JobFailedError {
+  return new JobFailedError({ jobId: id, status: "blocked", reason: "dependency", error: null, summary: message });
 }
 
 function missingError(id: number): RaftqError {

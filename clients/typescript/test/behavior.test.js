@@ -68,7 +68,7 @@ test("submit_all_with_dependencies_and_priorities_runs_in_order", async (t) => {
   const jobs = await raftq.submitAll([
     low,
     task.with("after low", { dependsOn: [low], priority: -20, groups: [group] }),
-    task.with("after group", { dependsOn: [{ group }], priority: -30 }),
+    task.with("after group", { dependsOn: [{ group, statuses: "any" }], priority: -30 }),
     task.with("normal"),
   ]);
   const order = [];

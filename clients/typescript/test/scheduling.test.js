@@ -68,7 +68,7 @@ test("fail_in_a_group_blocks_its_dependents_only_if_the_job_is_buried", async (t
   const submitFamily = (onFailure) =>
     raftq.submitAll([
       task.with(null, { groups: [name + onFailure], unique: name + onFailure, onFailure }),
-      task.with("parent", { dependsOn: [{ group: name + onFailure }] }),
+      task.with("parent", { dependsOn: [{ group: name + onFailure, statuses: "any" }] }),
     ]);
   const [buried, blocked] = await submitFamily("bury");
   const [failed, parent] = await submitFamily("error");
@@ -77,7 +77,10 @@ test("fail_in_a_group_blocks_its_dependents_only_if_the_job_is_buried", async (t
   await assert.rejects(buried.result(), { status: "buried" });
   await assert.rejects(failed.result(), { status: "error" });
   assert.equal(await parent.result(), "parent");
-  assert.equal((await blocked.info()).status, "blocked");
+  await assert.rejects(blocked.result(), {
+    status: "blocked",
+    message: new RegExp(`job ${buried.id}, which has failed`),
+  });
 
   assert.equal((await raftq.submit(task, 1, { unique: `${name}bury` })).existed, true);
   assert.equal((await raftq.submit(task, 1, { unique: `${name}error` })).existed, false);
@@ -145,4 +148,13 @@ test("start_batch_leaves_earlier_jobs_behind", async (t) => {
   await raftq.submit(task, null, { groups: [name] });
   await raftq.group(name).startBatch();
   assert.equal((await raftq.group(name).info()).total, 0);
+});
+
+test("depend_on_unknown_group_or_without_outcome_is_rejected", async (t) => {
+  const { raftq, name: group, task } = setUp(t);
+  const submit = (options) => raftq.submit(task, "a", options);
+
+  await assert.rejects(submit({ dependsOn: [{ group, statuses: ["success"] }] }), /there is no group/);
+  await submit({ groups: [group], dependsOn: [{ group }] });
+  await assert.rejects(submit({ dependsOn: [{ group }] }), /expected the outcomes/);
 });

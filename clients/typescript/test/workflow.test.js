@@ -397,7 +397,7 @@ describe("workflows", { concurrency: 4 }, () => {
     const jobs = await raftq.submitAll([
       single,
       ...members,
-      flow.with(null, { dependsOn: [single, { group: queue }] }),
+      flow.with(null, { dependsOn: [single, { group: queue, statuses: "any" }] }),
     ]);
     work(
       async (job) => (await job.inputs()).map((input) => input.error ?? input.result()),

@@ -85,7 +85,7 @@ pub use messages::demand::{DemandAnswer, DemandView};
 pub use messages::failures::{FailureGroupView, FailureSelector, FailureVariant, FailuresResponse};
 pub use messages::groups::{
     GroupCountsView, GroupListResponse, GroupResetResponse, GroupView, ReplaceMembersRequest, ReplaceMembersResponse,
-    ReplacedMember, StartBatchRequest, StartBatchResponse,
+    ReplacedMember, StartBatchRequest, StartBatchResponse, unknown_group,
 };
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};

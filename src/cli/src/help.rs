@@ -33,7 +33,7 @@ const COMMON_FLAGS: [(&str, &str); 16] = [
     ("queue", "Queue to submit the job to"),
     ("group", "Group for selecting or awaiting jobs together"),
     ("priority", "Lower numbers run first"),
-    ("depends", "Wait for another job, as in 17:succeeded"),
+    ("depends", "Wait for another job to succeed"),
     ("retries", "Number of automatic retries after a failure"),
     ("time-limit", "Stop each attempt after this time"),
     ("cores", "CPU cores to reserve"),

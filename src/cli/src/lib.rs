@@ -131,7 +131,7 @@ struct GlobalArgs {
     /// Read from the connected node without consulting the leader. The data can be stale
     #[arg(long, global = true)]
     local: bool,
-    /// Fail instead of warning if a queue or group does not exist, or if a table is blank
+    /// Fail instead of warning if a selected queue or group does not exist, or if a table is blank
     #[arg(long, global = true, env = "RAFTQ_STRICT", hide_env_values = true)]
     #[arg(value_parser = clap::builder::BoolishValueParser::new())]
     strict: bool,

@@ -38,7 +38,7 @@ pub enum Command {
                       Examples:\n  \
                       raftq submit -- ./extract --day 2026-11-20\n  \
                       raftq submit --wait --shell 'sort names | uniq'\n  \
-                      raftq submit -q etl --retries 3 --depends 17:succeeded -- ./load\n  \
+                      raftq submit -q etl --retries 3 --depends 17 -- ./load\n  \
                       raftq submit --group nightly --once --commands jobs.txt\n  \
                       raftq submit --array 1-1000 --gpus 0.5 --max-fails 3 --group sweep -- ./train\n  \
                       raftq submit --table params.csv --group sweep -- python train.py --lr {lr}\n  \
@@ -80,8 +80,9 @@ pub enum Command {
     Results(results::ResultsArgs),
     /// Wait for jobs to finish
     #[command(after_help = "Waits for all selected jobs. Exits with 0 if every job succeeded, and with 1 if any job \
-                            failed, was canceled or is on hold. With --group, the exit code and the totals include \
-                            the jobs that finished earlier. Ctrl-C stops the wait but not the jobs.\n\n\
+                            failed, was canceled, is on hold or is stuck behind such a job. With --group, the exit \
+                            code and the totals include the jobs that finished earlier. Ctrl-C stops the wait but \
+                            not the jobs.\n\n\
                             Examples:\n  \
                             raftq wait 17 && echo done\n  \
                             raftq wait 17-99 --timeout 10m\n  \

@@ -13,5 +13,6 @@ pub mod keyring_file;
 pub mod leader;
 mod metrics;
 pub mod node;
+mod unknown_groups;
 mod views;
 mod waiters;

@@ -348,6 +348,8 @@ rules! {
         /// A schedule records the occurrences that submit no job. Its backfills take turns, as do all of its jobs if they
         /// must not overlap.
         schedules_account_for_slots,
+        /// A submission without jobs creates its batch, so a dependency on an unknown group can be rejected.
+        groups_must_exist,
         /// Every limit group of a live job has a limit: a job cannot name an undefined group, and a removed limit
         /// outlasts its jobs. Jobs tighten the values that no operator has set.
         jobs_keep_their_limits,

@@ -105,9 +105,9 @@ fn wait_with_selection_covers_matching_jobs() {
     assert_eq!(failed.stdout, "1\terror\t1\n", "{}", failed.stderr);
 
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
-    assert_eq!(none.code, 0);
+    assert_eq!(none.code, 1);
     assert_eq!(none.stdout, "");
-    assert_says(&none, "nothing to wait for");
+    assert_says(&none, "there is no group `nihgt`; did you mean `night`?");
 }
 
 #[test]
@@ -136,7 +136,6 @@ fn submit_with_ineffective_dependency_prints_warning() {
 
     submit(&["--on-failure", "finish", "--wait"]);
     assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).stderr.lines().count(), 1);
-    assert_says(&submit(&["-d", "1"]), "use -d 1:succeeded");
     assert_says(
         &submit(&["-d", "2"]),
         "the new job waits for job 2, which has failed or is on hold: `raftq retry 2` runs it",
@@ -189,22 +188,6 @@ fn retry_reports_skipped_jobs() {
     let kicked = raftq(&cluster, &["retry", "-g", "night", "--state", "failed,canceled"]);
     assert_eq!(kicked.stdout.lines().next(), Some("matched\t2"));
     assert_eq!(kicked.stderr, "");
-}
-
-#[test]
-fn unknown_group_or_queue_prints_warning() {
-    let cluster = Cluster::of_one();
-    let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit", "--sleep", "600"], arguments].concat());
-
-    assert_says(&submit(&["-d", "group:nihgt"]), "group `nihgt` has no unfinished job");
-
-    submit(&["-g", "night"]);
-    assert_eq!(submit(&["-d", "group:night"]).stderr, "");
-
-    let paused = raftq(&cluster, &["pause", "defaul"]);
-    assert_eq!(paused.code, 0);
-    assert_says(&paused, "there is no queue `defaul`; did you mean `default`?");
-    assert_eq!(raftq(&cluster, &["pause", "default"]).stderr, "");
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod batches;
 mod beanstalkd;
 mod bench;
 mod command_line;
+mod conditions;
 mod continuations;
 mod exit_codes;
 mod files;

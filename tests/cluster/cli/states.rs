@@ -209,9 +209,9 @@ fn drain_with_callback_behind_failed_member_names_both() {
     assert_eq!(bash(&cluster, "raftq submit -g night --wait -- false").code, 1);
     piped(&cluster, "submit -d group:night:success -- true");
 
-    let until_noted = "until grep -q 'job 1' notes || ! kill -0 $!; do sleep 0.1; done; kill $!; cat notes";
-    let notes = bash(&cluster, &format!("raftq drain on --wait --timeout 30s 2> notes & {until_noted}")).stdout;
-    assert!(notes.contains("job 2 waits for job 1, which has failed"), "{notes}");
+    let drain = bash(&cluster, "raftq drain on --wait --timeout 30s");
+    assert_eq!(drain.code, 1);
+    assert!(drain.stderr.contains("job 2 waits for job 1, which has failed"), "{}", drain.stderr);
 }
 
 #[test]
@@ -221,8 +221,7 @@ fn wait_and_why_name_an_indirect_failed_dependency() {
     piped(&cluster, "submit -d group:night:success -- true");
     piped(&cluster, "submit -d 2:success -- true");
 
-    let until_noted = "until grep -q 'job 1' notes || ! kill -0 $!; do sleep 0.1; done; kill $!; cat notes";
-    let waited = bash(&cluster, &format!("raftq wait 3 --timeout 30s 2> notes & {until_noted}")).stdout;
+    let waited = bash(&cluster, "raftq wait 3 --timeout 30s").stderr;
     for notes in [waited, bash(&cluster, "raftq why 3 2>&1 | cat").stdout] {
         assert!(notes.contains("job 3 waits for job 1, which has failed"), "{notes}");
     }

@@ -34,7 +34,7 @@ fn job_waits_for_the_earlier_jobs_of_a_group() {
     scenario(|session| {
         let group = format!("night-{}", session.queue);
         let members = session.submit_each(&vec![session.task_with(1, json!({"groups": [group]})); 3]);
-        let waits = ["submit", "-q", &session.queue, "-d", &format!("group:{group}"), "--kind", "task"];
+        let waits = ["submit", "-q", &session.queue, "-d", &format!("group:{group}:any"), "--kind", "task"];
         let id: u64 = Process::output(session.cluster, &waits).1.trim().parse().unwrap();
         let later = session.submit(&session.task_with(1, json!({"groups": [group]})));
 

@@ -85,7 +85,7 @@ fn rerun_several_jobs_preserves_dependencies() {
         r#"{"shell": "echo report >> ran", "depends": [["@load", ["success"]]], "groups": ["g"]}"#,
         r#"{"shell": "until test -e go; do sleep 0.1; done; echo load >> ran", "as": "load", "unique": "load"}"#,
     ];
-    let merge = "raftq submit -d group:g --wait --shell 'echo merge >> ran'";
+    let merge = "raftq submit -d group:g:any --wait --shell 'echo merge >> ran'";
     let first = format!(
         "touch go; printf '%s\\n' '{}' '{}' | raftq submit --file -; {merge}; raftq archive 1-3; rm go ran",
         lines[0], lines[1]
@@ -107,7 +107,7 @@ fn rerun_several_jobs_preserves_dependencies() {
 #[test]
 fn rerun_ignores_old_dependencies_and_reports_partial_progress() {
     let cluster = Cluster::of_one();
-    bash(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts -- true; touch ok");
+    bash(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts:any -- true; touch ok");
     assert_eq!(
         bash(&cluster, "raftq rerun 1 2 && raftq wait 2 4 >&2 && raftq list 4 -o status").stdout,
         "3\n4\nsuccess\n"

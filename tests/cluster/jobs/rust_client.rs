@@ -3,7 +3,8 @@
 use std::{io::ErrorKind, net::TcpStream, time::Duration};
 
 use raftq_client::{
-    Batch, Client, Failure, JobFilter, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, WaitError, Worker,
+    Batch, Client, Failure, GroupOutcome, JobFilter, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure,
+    WaitError, Worker,
     api::{Depends, FinalStatuses, JobRef},
     testing::TestNode,
 };
@@ -34,7 +35,7 @@ async fn final_status(job: &JobHandle<()>) -> JobStatus {
 
 async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>> {
     let finished = client.submit(Step::Fail).group("album").on_failure(OnFailure::Error).await?;
-    let after_group = client.submit(Step::Succeed).after_group("album").await?;
+    let after_group = client.submit(Step::Succeed).after_group_outcome("album", GroupOutcome::ANY).await?;
     let buried = client.submit(Step::Fail).await?;
     let accept = FinalStatuses { error: true, ..FinalStatuses::default() };
     let on_error = Depends { on: JobRef::Id(buried.id()), accept };
@@ -121,4 +122,22 @@ async fn start_test_node_with_unusable_binary_explains_the_failure() {
         let error = TestNode::start_binary(binary).await.err().expect("no node");
         assert!(error.to_string().contains(hint), "{error}");
     }
+}
+
+#[tokio::test]
+async fn wait_behind_failed_job_ends_and_names_that_job() -> anyhow::Result<()> {
+    let node = start_node().await;
+    let client = node.client();
+    client.start_batch("album").await?;
+    assert!(client.submit(Step::Succeed).after_group("album").await.is_err());
+    let member = client.submit(Step::Fail).group("album").after_group("album").await?;
+    let callback = client.submit(Step::Succeed).after_group_outcome("album", &[GroupOutcome::Success]).await?;
+
+    let worker = Worker::new(client).handle(async |_: Step, _| Err("broken".into()));
+    let mut error = String::new();
+    Box::pin(worker.run_until(async { error = callback.wait_timeout(DEADLINE).await.unwrap_err().to_string() }))
+        .await?;
+
+    assert!(error.ends_with(&format!("waits for job {}, which has failed", member.id())), "{error}");
+    Ok(())
 }

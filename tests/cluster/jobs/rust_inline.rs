@@ -135,7 +135,7 @@ async fn submit_with_option_that_needs_node_is_rejected() {
 
     assert_names_test_node(job().delay(HOUR).await, "`delay_ms`");
     assert_names_test_node(job().unique("key").await, "`unique`");
-    assert_names_test_node(job().after_group("g").await, "`depends`");
+    assert_names_test_node(job().group("g").after_group("g").await, "`depends`");
     assert_names_test_node(job().limit("smtp", 1).await, "`limits`");
     assert_names_test_node(job().timeout(HOUR).await, "`timeout_s`");
     assert_names_test_node(job().expire(HOUR).await, "`expire_ms`");

@@ -4,8 +4,8 @@ use std::{future::pending, time::Duration};
 
 use anyhow::Context;
 use raftq_client::{
-    Batch, Client, Failure, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, ResultError, Task, WaitError,
-    Worker,
+    Batch, Client, Failure, GroupOutcome, JobHandle, JobState, JobStatus, Kind, NewJob, OnFailure, ResultError, Task,
+    WaitError, Worker,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -146,7 +146,8 @@ async fn check_rules(client: &Client) -> anyhow::Result<()> {
 
     let first = client.submit(Square(2)).await?;
     client.submit(Square(3)).group("parts").await?;
-    assert_eq!(client.submit(Flow::Sum).after(first.id()).after_group("parts").await?.wait().await?, 13);
+    let sum = client.submit(Flow::Sum).after(first.id()).after_group_outcome("parts", GroupOutcome::ANY).await?;
+    assert_eq!(sum.wait().await?, 13);
     let failed = client.submit_job(NewJob::new(&Square(0))).group("parts").on_failure(OnFailure::Error).await?;
     assert_eq!(error_of(&failed).await, "zero");
     let values = client.group_results("parts").values::<Option<u64>>().await;

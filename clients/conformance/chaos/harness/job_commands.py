@@ -49,7 +49,7 @@ COMMANDS = {
     "raftq rerun": Command(Role.RERUNS_WORKFLOW, "succeeded", "raftq rerun $jobs"),
     "raftq archive": Command(Role.CHANGES_JOB, "succeeded", "raftq archive $jobs"),
     "raftq delete": Command(Role.CHANGES_JOB, "succeeded", "raftq delete $jobs"),
-    "raftq wait": Command(Role.READS_WORKFLOW, "failed", "raftq wait --strict $jobs"),
+    "raftq wait": Command(Role.READS_WORKFLOW, "failed", "raftq wait $jobs"),
     "raftq result": Command(Role.READS_WORKFLOW, "succeeded", "raftq result $id"),
     "raftq results": Command(Role.READS_WORKFLOW, "succeeded", "raftq results $selection"),
     "raftq inputs": Command(Role.READS_WORKFLOW, "succeeded", "raftq inputs $reader"),

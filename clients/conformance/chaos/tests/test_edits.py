@@ -125,7 +125,7 @@ def test_dry_run_after_rerun_of_input_plans_the_dependents(terminal):
         "--group",
         f"{terminal.name}.rows",
         "--depends",
-        f"group:{terminal.name}",
+        f"group:{terminal.name}:any",
         "--table",
         "-",
         "--",

@@ -51,6 +51,10 @@ def write_job_script(cluster, directory):
 
 def run_script(terminal, stages, choices):
     for stage in stages:
+        if isinstance(stage, Fanout):
+            # The merge depends on this group even if no row submits a job to it.
+            terminal.run("submit", "--group", f"{stage.group}.parts", "--commands", "-", stdin="")
+
         command = stage.command()
         flags = ["--prune", "--per-request", choices.choice(["1", "1000"])]
         if "--file" not in command.arguments:

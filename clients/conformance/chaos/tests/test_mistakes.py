@@ -8,11 +8,13 @@ import pytest
 
 from chaos.promises import Promise
 
-SELECTING_COMMANDS = "list show why logs watch results failures wait cancel kill retry rerun hold unhold archive delete"
+SELECTING_COMMANDS = "list show why logs watch results failures cancel kill retry rerun hold unhold archive delete"
 SELECTIONS = [*SELECTING_COMMANDS.split(), "edit --retries 1", "edit --priority high"]
 #: Commands that take a name, and their exit code without `--strict` if the name is unknown.
 NAMED_COMMANDS = {
-    "wait -g {}": 0,
+    "wait -g {}": 1,
+    "wait -q {}": 1,
+    "pause {}": 1,
     "resume {}": 0,
     "stats -q {}": 0,
     "limit show {}": 1,
@@ -67,8 +69,10 @@ def test_strict_command_fails_only_for_mistake_and_changes_nothing(node, run, na
     before = settings()
     submit = f"submit -q {name}x --shell true"
     for line, role, code, hint in (
-        (f"--strict pause {name}x", "operate", 1, "there is no queue"),
-        (f"--strict wait -g {name}x", "submit", 1, "there is no group"),
+        (f"pause {name}x", "operate", 1, "there is no queue"),
+        (f"wait -g {name}x", "submit", 1, "there is no group"),
+        (f"{submit} -d group:{name}x:succeeded", "submit", 2, "there is no group"),
+        (f"{submit} -d group:{name}", "submit", 2, "without an outcome"),
         (f"{submit} --limit {name}x", "submit", 2, "there is no limit group"),
         (f"--strict {submit} --table -", "submit", 2, "the table is empty"),
         (f"{submit} --table - -g {name} --key id --prune", "submit", 2, "the table is empty"),

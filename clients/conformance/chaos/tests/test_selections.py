@@ -73,8 +73,8 @@ def test_results_with_hidden_member_fail(lifetime):
 
 
 @pytest.mark.parametrize("flag", ["--unique", "--name"])
-def test_strict_wait_after_the_job_has_ended_reports_its_outcome(terminal, flag):
-    wait = ["wait", "--strict", flag, terminal.name]
+def test_wait_after_the_job_has_ended_reports_its_outcome(terminal, flag):
+    wait = ["wait", flag, terminal.name]
     terminal.run(*wait, exit_codes=(1,))
     assert "no job matches" in terminal.last_notes
 

@@ -124,11 +124,11 @@ def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
     return get(f"/v1/jobs/{job_id}/wait", lambda response: response.get("job"), query, wait_ms / 1000)
 
 
-def settled(job_ids: Iterable[int], fields: Iterable[str], seconds: float) -> Request[list[Fields]]:
-    """Waits until any of the jobs has finished, is buried or is missing, and lists those jobs."""
+def settled(job_ids: Iterable[int], fields: Iterable[str], seconds: float) -> Request[Fields]:
+    """Waits until any of the jobs has finished, is buried or is missing, and lists those in `jobs`, or else some in `stuck`."""
     # Unescaped commas keep the request line short.
     query = f"ids={','.join(map(str, job_ids))}&status=success,error,canceled,buried&archived=true&fields={','.join(fields)}"
-    return get(f"/v1/jobs?{query}&wait_ms={int(seconds * 1000)}", lambda response: response["jobs"], wait=seconds)
+    return get(f"/v1/jobs?{query}&wait_ms={int(seconds * 1000)}", identity, wait=seconds)
 
 
 def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
@@ -287,6 +287,16 @@ def start_batch(name: str) -> Request[Fields]:
     return Request("POST", f"/v1/groups/{segment(name)}/batches", b"{}", identity, headers=parent_header())
 
 
+def start_batch_if_absent(name: str) -> Request[Fields]:
+    body = b'{"only_for_run":true}'
+    return Request("POST", f"/v1/groups/{segment(name)}/batches", body, identity, headers=parent_header())
+
+
+def blocked_members(name: str) -> Request[Fields]:
+    """Lists as many as `settled` can take."""
+    return get("/v1/jobs", identity, {"group": name, "members": "batch", "status": "blocked", "fields": "id", "limit": 500})
+
+
 def group_results(name: str, after: str | None) -> Request[Fields]:
     return get(f"/v1/groups/{segment(name)}/results", identity, {"after": after})
 
@@ -310,6 +320,15 @@ def set_queue(name: str, settings: Mapping[str, Any]) -> Request[Any]:
 
 def queues() -> Request[list[Fields]]:
     return get("/v1/queues", lambda response: response["queues"])
+
+
+def has_queue(name: str) -> Request[bool]:
+    # Only a limited number of idle queues are listed.
+    return get("/v1/queues", lambda body: bool(body.get("other_totals")) or name in (queue["name"] for queue in body["queues"]))
+
+
+def pool_queues() -> Request[list[str]]:
+    return get("/v1/pool", lambda response: response["queues"])
 
 
 def pause(queue: str, paused: bool, seconds: float | None = None) -> Request[Any]:

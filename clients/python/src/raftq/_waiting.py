@@ -21,7 +21,7 @@ from . import _endpoints as endpoints
 from ._transport.clock import now
 from ._transport.session import Session, SessionClosed
 from ._wire.request import Fields
-from .errors import OUTAGE_ERRORS, Invalid, NotFound, Unreachable
+from .errors import OUTAGE_ERRORS, Invalid, JobFailed, NotFound, Unreachable
 from .job import SETTLED, JobWaiter, continuation_of
 
 POLLERS_MAX = 4
@@ -227,7 +227,7 @@ class SharedWaiter:
 
         ids = list(dict.fromkeys(wait.job_id for wait in waits))
         try:
-            rows = poller.session.call(endpoints.settled(ids, [*names, *COUNTERS], poller.seconds), REQUEST_S)
+            page = poller.session.call(endpoints.settled(ids, [*names, *COUNTERS], poller.seconds), REQUEST_S)
         except Invalid as error:
             if error.details.get("field") != "fields":
                 raise
@@ -236,7 +236,10 @@ class SharedWaiter:
             return None
 
         poller.has_response = True
-        jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in rows}
+        jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in page["jobs"]}
+        stuck = {job["id"]: job["message"] for job in page.get("stuck", ())}
+        for wait in (wait for wait in waits if wait.job_id in stuck):
+            wait.resolve(JobFailed(wait.job_id, {"status": "blocked", "fail_reason": "dependency", "stuck": stuck[wait.job_id]}))
         for wait in (wait for wait in waits if wait.job_id in jobs):
             if jobs[wait.job_id].get("missing"):
                 wait.resolve(NotFound(f"there is no job {wait.job_id}", {"id": wait.job_id}))

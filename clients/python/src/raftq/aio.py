@@ -38,7 +38,7 @@ from ._transport.tls import Path
 from ._waiting import SharedWaiter
 from ._wire.http11 import Response, ResponseParser
 from ._wire.request import Request
-from .errors import ApiError, BadAnswer, Error
+from .errors import ApiError, BadAnswer, Error, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
 from .group import JobArray, array_specs
@@ -228,7 +228,10 @@ class Client(PicklableClient):
     async def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
         array = JobArray(specs, group)
-        return Group(self, array.group, jobs=[job for batch in array.batches() for job in await self.submit_all(batch)])
+        jobs = [job for batch in array.batches() for job in await self.submit_all(batch)]
+        if not jobs:
+            await self.call(endpoints.start_batch_if_absent(array.group))
+        return Group(self, array.group, jobs=jobs)
 
     async def send_signal(
         self, unique: str, name: str, value: Any = None, *, key: str | None = None, submit: Spec | None = None
@@ -361,7 +364,11 @@ class Client(PicklableClient):
         return await self.call(endpoints.queues())
 
     async def pause(self, queue: str, seconds: float | None = None) -> None:
-        """Stops workers from claiming jobs from a queue, for `seconds` or until the queue is resumed."""
+        """Stops workers from claiming jobs from a queue, for `seconds` or until it is resumed. Can raise `NotFound`."""
+        if queue != "*" and not await self.call(endpoints.has_queue(queue)):
+            served = [name for worker in await self.workers() for name in worker.get("queues") or ()]
+            if queue not in served and queue not in await self.call(endpoints.pool_queues()):
+                raise NotFound(f"cannot pause queue {queue}: it has no job, worker or setting", {"queue": queue})
         await self.call(endpoints.pause(queue, True, seconds))
 
     async def resume(self, queue: str) -> None:
@@ -474,7 +481,8 @@ class Job(JobFields):
     async def wait(self, timeout: float | None = None) -> Self:
         """Waits for the job to succeed. If it continues as a new job, this handle receives the fields of the last job.
 
-        Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
+        Raises `JobFailed` if the job fails, is buried, is canceled or is stuck behind a buried job, and `TimeoutError`
+        after `timeout` seconds.
         """
         await self._client._wait_for_jobs([self], timeout)  # noqa: SLF001
         return self

@@ -26,7 +26,7 @@ from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
 from ._transport.tls import Path
 from ._waiting import SharedWaiter
-from .errors import ApiError, Error
+from .errors import ApiError, Error, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
 from .functions.application import Application, QueueSettings
@@ -269,7 +269,10 @@ class Client(BaseClient, PicklableClient):
     def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
         array = JobArray(specs, group)
-        return Group(self, array.group, jobs=[job for batch in array.batches() for job in self.submit_all(batch)])
+        jobs = [job for batch in array.batches() for job in self.submit_all(batch)]
+        if not jobs:
+            self.call(endpoints.start_batch_if_absent(array.group))
+        return Group(self, array.group, jobs=jobs)
 
     def send_signal(
         self, unique: str, name: str, value: Any = None, *, key: str | None = None, submit: Spec | None = None
@@ -380,7 +383,11 @@ class Client(BaseClient, PicklableClient):
         return self.call(endpoints.queues())
 
     def pause(self, queue: str, seconds: float | None = None) -> None:
-        """Stops workers from claiming jobs from a queue, for `seconds` or until the queue is resumed."""
+        """Stops workers from claiming jobs from a queue, for `seconds` or until it is resumed. Can raise `NotFound`."""
+        if queue != "*" and not self.call(endpoints.has_queue(queue)):
+            served = [name for worker in self.workers() for name in worker.get("queues") or ()]
+            if queue not in served and queue not in self.call(endpoints.pool_queues()):
+                raise NotFound(f"cannot pause queue {queue}: it has no job, worker or setting", {"queue": queue})
         self.call(endpoints.pause(queue, True, seconds))
 
     def resume(self, queue: str) -> None:
@@ -483,7 +490,8 @@ class Job(JobFields):
     def wait(self, timeout: float | None = None) -> Self:
         """Waits for the job to succeed. If it continues as a new job, this handle receives the fields of the last job.
 
-        Raises `JobFailed` if the job fails, is buried or is canceled, and `TimeoutError` after `timeout` seconds.
+        Raises `JobFailed` if the job fails, is buried, is canceled or is stuck behind a buried job, and `TimeoutError`
+        after `timeout` seconds.
         """
         self.client._wait_for_jobs([self], timeout)  # noqa: SLF001
         return self

@@ -235,7 +235,7 @@ OUTAGE_ERRORS = (Unreachable, NoLeader, NotLeader, Busy, Timeout)
 
 
 class JobFailed(Error):
-    """The awaited job failed, was buried or was canceled."""
+    """The awaited job failed, was buried or was canceled, or it stays `blocked` because a job that it needs is buried."""
 
     def __init__(self, job_id: int, fields: Mapping[str, Any]) -> None:
         self.job_id = job_id
@@ -256,6 +256,9 @@ class JobFailed(Error):
         super().__init__(self._text())
 
     def _text(self) -> str:
+        if "stuck" in self.fields:
+            return str(self.fields["stuck"])
+
         is_held = self.status == "buried" and self.fields.get("suspended") in ("on_hold", "unschedulable")
         outcome = "is on hold" if is_held else "was canceled" if self.status == "canceled" else "failed"
         text = f"job {self.job_id} {outcome}"
@@ -323,7 +326,7 @@ class NotFetched(Error):
 
 
 class GroupFailed(Error):
-    """No member of the awaited group can run, and a member has failed, was canceled or is on hold."""
+    """No member of the awaited group can run, and a member has failed, was canceled, is on hold or needs such a job."""
 
     def __init__(self, name: str, fields: Mapping[str, Any]) -> None:
         self.name = name
@@ -332,7 +335,7 @@ class GroupFailed(Error):
         self.outcome: str | None = fields["outcome"]
         self.counts: Mapping[str, int] = fields["counts"]
         counts = ", ".join(f"{count} {status.replace('_', ' ')}" for status, count in self.counts.items() if count)
-        super().__init__(f"group {name} did not succeed: {counts}")
+        super().__init__(f"group {name} did not succeed: {fields.get('stuck', counts)}")
 
     def __reduce__(self) -> tuple[Any, ...]:
         return type(self), (self.name, self.fields)

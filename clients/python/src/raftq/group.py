@@ -64,9 +64,10 @@ class GroupFields:
         self._has_fields()
         return self.fields.get("outcome")
 
-    def dependency(self, *outcomes: Final) -> Depends:
-        """Returns an entry for `depends` that accepts these outcomes of the group, or any outcome by default."""
-        return [f"group:{self.name}", list(outcomes)]
+    def dependency(self, *outcomes: Final | Literal["any"]) -> Depends:
+        """Returns an entry for `depends` that accepts these outcomes. Only a member of the group can omit them."""
+        statuses = ["success", "error", "canceled"] if "any" in outcomes else list(outcomes)
+        return [f"group:{self.name}", statuses or None]
 
     def __repr__(self) -> str:
         outcome = self.fields.get("outcome")
@@ -253,6 +254,9 @@ class GroupWaiter:
         self._timeout = timeout
         self._end = math.inf if timeout is None else now() + timeout
         self._has_checked = False
+        #: While all members are blocked, the next request that finds out whether they can still run.
+        self._probe: Request[dict[str, Any]] | None = None
+        self._blocked: list[int] = []
 
     @property
     def left(self) -> float:
@@ -262,15 +266,19 @@ class GroupWaiter:
     @property
     def pause_s(self) -> float:
         """The delay before the next request."""
-        return max(min(BLOCKED_POLL_S, self._end - now()), 0) if self._group.fields["settled"] else 0
+        return max(min(BLOCKED_POLL_S, self._end - now()), 0) if self._group.fields["settled"] and not self._probe else 0
 
     def call(self) -> Request[dict[str, Any]]:
         """Returns the next request. The first request doesn't wait."""
         wait_s = min(self._end - now(), JobWaiter.POLL_S) if self._has_checked else 0
-        return endpoints.group(self._group.name, wait_s)
+        return self._probe or endpoints.group(self._group.name, wait_s)
 
     def ended(self, fields: dict[str, Any]) -> bool:
         """Returns whether the group has succeeded. Raises `GroupFailed` or `TimeoutError` if the wait is over otherwise."""
+        if self._probe:
+            self._probe = self._continue_probe(fields)
+            return False
+
         group = self._group
         group.fields = fields
         self._has_checked = True
@@ -283,7 +291,20 @@ class GroupWaiter:
             waiting = group.counts["waiting"]
             running = group.counts["running"]
             raise TimeoutError(f"group {group.name} has {waiting} waiting and {running} running jobs after {self._timeout} s")
+
+        self._probe = endpoints.blocked_members(group.name) if fields["settled"] else None
         return False
+
+    def _continue_probe(self, page: dict[str, Any]) -> Request[dict[str, Any]] | None:
+        """Lists the blocked members, and then raises `GroupFailed` if all of them are stuck behind a job outside the group."""
+        asked, self._blocked = self._blocked, []
+        if not asked:
+            self._blocked = [job["id"] for job in page["jobs"]]
+            return endpoints.settled(self._blocked, ["id"], 0) if self._blocked else None
+
+        if len(page.get("stuck", ())) == len(asked):
+            raise GroupFailed(self._group.name, {**self._group.fields, "stuck": page["stuck"][0]["message"]})
+        return None
 
 
 class JobArray:

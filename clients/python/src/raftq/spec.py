@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import difflib
 from base64 import b64decode, b64encode
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict, Union
 
@@ -172,9 +172,13 @@ class SubmitOptions(Spec, Shorthands, total=False):
     """The keyword arguments of a submission."""
 
 
-def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
-    """Converts a spec to its wire format, with bytes as base64 and times as milliseconds."""
+def serialize_spec(spec: Mapping[str, Any], groups: Sequence[str] = ()) -> dict[str, Any]:
+    """Converts a spec to its wire format, with bytes as base64 and times as milliseconds. An op gets its job's `groups`."""
     fields = expand_shorthands(times_to_ms(spec))
+    groups = fields.get("groups") or groups
+    if isinstance(fields.get("depends"), (list, tuple)):
+        fields["depends"] = [_with_outcomes(dependency, groups) for dependency in fields["depends"]]
+
     body = fields.get("body")
     if isinstance(body, (bytes, bytearray)):
         fields["body"] = {"base64": b64encode(body).decode()}
@@ -185,8 +189,19 @@ def serialize_spec(spec: Mapping[str, Any]) -> dict[str, Any]:
     if fields.get("args") is not None and str(fields.get("kind")).partition(":")[0] != "python":
         fields["args"] = json_copy(fields["args"])
     if fields.get("ops"):
-        fields["ops"] = [serialize_spec(op) for op in fields["ops"]]
+        fields["ops"] = [serialize_spec(op, groups) for op in fields["ops"]]
     return fields
+
+
+def _with_outcomes(dependency: Any, groups: Sequence[str]) -> Any:
+    """Completes the result of `group.dependency()`, with which a job waits for its turn in its own group."""
+    if not isinstance(dependency, list) or dependency[1:] != [None] or not str(dependency[0]).startswith("group:"):
+        return dependency
+
+    group = dependency[0].removeprefix("group:")
+    if group not in groups:
+        raise ValueError(f'cannot depend on group {group} without an outcome: use dependency("success") or dependency("any")')
+    return [dependency[0], []]
 
 
 def expand_shorthands(fields: dict[str, Any]) -> dict[str, Any]:

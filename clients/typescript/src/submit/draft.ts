@@ -77,7 +77,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     resources: draft.resources,
     max_fails: draft.maxFails,
     groups: draft.groups,
-    depends: draft.dependsOn?.map((dependency) => encodeDependency(dependency, offsetOf)),
+    depends: draft.dependsOn?.map((dependency) => encodeDependency(dependency, draft.groups, offsetOf)),
     lease_ms: draft.leaseMs,
     rerun_on_loss: draft.rerunOnLoss,
     timeout_s: encodeSeconds("timeLimitMs", draft.timeLimitMs),
@@ -121,11 +121,24 @@ function encodeDate(date: Date): number {
   throw invalid("runAt", "expected a valid Date");
 }
 
-function encodeDependency(dependency: Dependency, offsetOf: OffsetLookup | undefined): unknown[] {
-  if (isRecord(dependency) && "group" in dependency) return [`group:${dependency.group}`, dependency.statuses ?? []];
+function encodeDependency(
+  dependency: Dependency,
+  ownGroups: JobDraft["groups"],
+  offsetOf: OffsetLookup | undefined,
+): unknown[] {
+  if (isRecord(dependency) && "group" in dependency) {
+    const { group, statuses } = dependency;
+    if (statuses === undefined && !ownGroups?.includes(group))
+      throw invalid("dependsOn", `expected the outcomes of group ${group}, as in statuses: ["success"] or "any"`);
+    return [`group:${group}`, encodeStatuses(statuses ?? [])];
+  }
   if (isRecord(dependency) && "job" in dependency)
-    return [encodeReference(dependency.job, offsetOf), dependency.statuses];
+    return [encodeReference(dependency.job, offsetOf), encodeStatuses(dependency.statuses)];
   return [encodeReference(dependency, offsetOf), ["success"]];
+}
+
+function encodeStatuses(statuses: readonly string[] | "any"): readonly string[] {
+  return statuses === "any" ? ["success", "error", "canceled"] : statuses;
 }
 
 function encodeReference(reference: JobReference, offsetOf: OffsetLookup | undefined): number {

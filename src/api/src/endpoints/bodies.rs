@@ -97,6 +97,21 @@ pub struct JobListResponse<J = JobRecord> {
     pub jobs: Vec<J>,
     /// The `after` parameter for the next page, or null on the last page.
     pub next: Option<String>,
+    /// If a request waits for its `ids` to finish or be buried, and none has: those that cannot run without a user's
+    /// action. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stuck: Vec<StuckJob>,
+}
+
+/// A blocked job for which nothing that it needs can run, because a job has failed or is on hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct StuckJob {
+    pub id: JobId,
+    /// The job that needs the action. Null if the token cannot read that job.
+    pub cause: Option<JobId>,
+    /// For people.
+    pub message: String,
 }
 
 /// The job, or a timeout.

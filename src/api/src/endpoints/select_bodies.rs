@@ -50,6 +50,7 @@ pub enum SelectPurpose {
     Show,
     Logs,
     Wait,
+    // The same as `Wait`, which nodes of 0.15.0 apply only to unfinished jobs.
     StrictWait,
     Rerun,
 }

@@ -31,7 +31,8 @@ pub struct GroupResetResponse {
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "StartBatch"))]
 pub struct StartBatchRequest {
-    /// Does nothing unless the header `raftq-parent-job` names the running job of a schedule.
+    /// Keeps an existing batch, as a submission without jobs does: that of the run whose job the header
+    /// `raftq-parent-job` names, or else the user's.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub only_for_run: bool,
 }
@@ -109,4 +110,12 @@ pub struct GroupCountsView {
     pub failed: u64,
     pub on_hold: u64,
     pub canceled: u64,
+}
+
+/// Explains the rejection of a dependency on a group that does not exist.
+#[doc(hidden)]
+pub fn unknown_group(name: &str) -> String {
+    format!(
+        "there is no group `{name}`; submit its jobs first, or if it has none, start an empty batch with `raftq group new-batch`"
+    )
 }

@@ -17,6 +17,14 @@ pub struct ResultPage {
     pub deleted: u64,
     /// The `after` parameter for the next page, or null after the last page.
     pub next: Option<String>,
+    /// Whether the list is that of a group that does not exist. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    pub unknown_group: bool,
+    /// Whether the list is that of a batch without any members, not even hidden ones. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    pub empty_batch: bool,
 }
 
 /// The result or error of one job.

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Subcommand;
 use raftq_api::{
-    DrainRequest, DrainView, JobState, JobStatus, StatsResponse,
-    endpoints::{SetDrain, ShowDrain, ShowStats},
+    DrainRequest, DrainView, Field, JobRecord, JobState, JobStatus, StatsResponse,
+    endpoints::{JobListQuery, SetDrain, ShowDrain, ShowStats},
 };
 use serde_json::json;
 use tokio::time::Instant;
@@ -14,8 +14,11 @@ use crate::{
     context::{CliContext, POLL_INTERVAL},
     error::{CliError, CliResult, ExitKind},
     parse::units,
-    requests::states::Counts,
-    waiting::blockers::{BlockerReporter, REPORT_INTERVAL},
+    requests::{pagination::PAGE_MAX, states::Counts},
+    waiting::{
+        blockers::{BlockerReporter, REPORT_INTERVAL},
+        stuck,
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -85,6 +88,11 @@ async fn wait_until_drained(context: &CliContext) -> CliResult {
             return Ok(ExitKind::Ok);
         }
 
+        if stats.live.get(JobStatus::Blocked.name()) == Some(&left) && are_blocked_jobs_stuck(context).await? {
+            context.output.note("the remaining jobs cannot run; the cluster keeps rejecting submissions");
+            return Ok(ExitKind::Failed);
+        }
+
         if Instant::now() >= report_at {
             if reported != Some(left) {
                 context.output.note(&describe_remaining(&stats));
@@ -100,6 +108,21 @@ async fn wait_until_drained(context: &CliContext) -> CliResult {
             )));
         }
     }
+}
+
+/// Examines one page of the blocked jobs, and names the causes if none of them can run.
+async fn are_blocked_jobs_stuck(context: &CliContext) -> Result<bool, CliError> {
+    let query = JobListQuery {
+        status: Some(JobStatus::Blocked.to_string()),
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(PAGE_MAX),
+        ..JobListQuery::default()
+    };
+    let ids: Vec<u64> = context.read_job_page::<JobRecord>(&query).await?.jobs.iter().map(|job| job.id.0).collect();
+    if ids.is_empty() || stuck::find(context, &ids).await?.len() < ids.len() {
+        return Ok(false);
+    }
+    Ok(!stuck::CauseReporter::default().report(context, &ids).await?.is_empty())
 }
 
 /// Counts the waiting and running jobs, excluding buried jobs.

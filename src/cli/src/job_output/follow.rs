@@ -81,7 +81,7 @@ async fn follow_until_settled(
     let mut blockers = BlockerLookup::default();
     let mut poll_timeout = waiting::LONG_POLL_TIMEOUT;
     loop {
-        let response = waiting::poll_once(context, id, last_seen, poll_timeout).await?;
+        let response = waiting::poll_once(context, id, last_seen, blockers.shorten(poll_timeout)).await?;
         for line in &response.log {
             last_seen.log_serial = Some(line.serial);
             if selection.is_everything() {
@@ -97,9 +97,12 @@ async fn follow_until_settled(
 
         // A full page of log lines may be followed by more, even if the job has settled.
         let is_log_complete = response.log.len() < LOG_LINES_MAX;
-        match response.job {
-            Some(job) if job.status.is_settled() && is_log_complete => return Ok(job),
-            job => blockers.warn(context, id, job.as_ref()).await?,
+        let ended = match response.job {
+            Some(job) if job.status.is_settled() && is_log_complete => Some(job),
+            job => blockers.check(context, id, job.as_ref()).await?,
+        };
+        if let Some(job) = ended {
+            return Ok(job);
         }
 
         // Output has its own requests, so the poll is short while the job runs, and shorter while it writes a lot.

@@ -168,7 +168,7 @@ const FOREIGN_FLAGS: [(&[&str], &str); 13] = [
     (&["--cpus", "-c"], "use `--cores N`"),
     (&["--output", "-o"], "use `--stdout FILE`; without it, `raftq show ID --output` has the end of the output"),
     (&["--error"], "use `--stderr FILE`"),
-    (&["--after", "--dependency"], "use `--depends ID`, or `--depends ID:succeeded`"),
+    (&["--after", "--dependency"], "use `--depends ID`, or `--depends ID:any` for any outcome"),
     (&["--nice"], "use `--priority N`, and lower runs first"),
     (&["--begin"], "use `--delay TIME` or `--run-at TIME`"),
     (&["--array", "-a"], "use `raftq submit --array INDEXES`"),

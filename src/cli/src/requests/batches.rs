@@ -1,7 +1,7 @@
 //! Starts batches, and reports their deleted members (docs/reference/batches.md).
 
 use raftq_api::{
-    StartBatchRequest,
+    ResultPage, StartBatchRequest,
     endpoints::{ListGroupResults, PageQuery, StartBatch},
 };
 
@@ -16,22 +16,23 @@ pub async fn start(context: &CliContext, group: &str) -> Result<(), CliError> {
     send(context, group, StartBatchRequest { only_for_run: false }).await
 }
 
-/// If a run of a schedule runs this command, gives that run its batch in the group, which a submission would have done.
-pub async fn start_for_run(context: &CliContext, group: &str) -> Result<(), CliError> {
-    if running_job().is_none() {
-        return Ok(());
-    }
+/// Gives the user, or the run of a schedule that runs this command, a batch in the group, as a first job would.
+pub async fn start_if_absent(context: &CliContext, group: &str) -> Result<(), CliError> {
     send(context, group, StartBatchRequest { only_for_run: true }).await
 }
 
 /// Warns if the group's batch has deleted members. Ignores read errors.
 pub async fn warn_if_incomplete(context: &CliContext, group: &str) {
-    // The last page of the results has the count.
-    let query = PageQuery { limit: None, after: Some(format!("0.{}", u64::MAX)) };
-    let page = context.request(ListGroupResults(group.to_owned())).query(&query).send().await;
+    let page = read_last_results(context, group).await;
     if let Some(deleted) = page.ok().map(|page| page.deleted).filter(|deleted| *deleted > 0) {
         context.output.note(&format!("this list omits {} of group `{group}`", pluralize(deleted, "deleted job")));
     }
+}
+
+/// Reads the empty page after a group's last result, which describes the whole list.
+pub async fn read_last_results(context: &CliContext, group: &str) -> Result<ResultPage, CliError> {
+    let query = PageQuery { limit: None, after: Some(format!("0.{}", u64::MAX)) };
+    context.request(ListGroupResults(group.to_owned())).query(&query).send().await
 }
 
 async fn send(context: &CliContext, group: &str, body: StartBatchRequest) -> Result<(), CliError> {

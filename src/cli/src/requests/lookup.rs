@@ -1,7 +1,7 @@
 //! Reports the name of a queue, group, limit group or schedule that does not exist, and suggests the nearest name.
 //!
-//! The API accepts most unknown names, because the first job creates a queue or a group. Released scripts rely on the
-//! resulting exit codes, so such a name is a warning unless the command has `--strict`.
+//! The API accepts most unknown names, because the first job creates a queue or a group. A command whose success lets a
+//! script proceed requires the name. Other commands have nothing to do, and only warn unless they have `--strict`.
 
 use raftq_api::{
     ErrorBody, Field, JobRecord, closest,
@@ -12,7 +12,7 @@ use raftq_api::{
 };
 use raftq_types::error_code::ErrorCode;
 
-use super::pagination::PAGE_MAX;
+use super::{batches, pagination::PAGE_MAX};
 use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs};
 
 /// If there are too many names to read, those that share this many leading characters are the candidates.
@@ -46,12 +46,37 @@ impl NameKind {
 
 /// Checks the queue and the group of a selection.
 pub async fn check_selection(context: &CliContext, selection: &SelectorArgs) -> Result<(), CliError> {
-    for (kind, name) in [(NameKind::Queue, &selection.queue), (NameKind::Group, &selection.group)] {
-        if let Some(name) = name {
-            check(context, kind, name).await?;
-        }
+    for (kind, name) in names_in(selection) {
+        check(context, kind, name).await?;
     }
     Ok(())
+}
+
+/// Fails if the queue or the group of a selection is unknown.
+pub async fn require_selection(context: &CliContext, selection: &SelectorArgs) -> Result<(), CliError> {
+    for (kind, name) in names_in(selection) {
+        require(context, kind, name).await?;
+    }
+    Ok(())
+}
+
+fn names_in(selection: &SelectorArgs) -> impl Iterator<Item = (NameKind, &str)> {
+    let names = [(NameKind::Queue, &selection.queue), (NameKind::Group, &selection.group)];
+    names.into_iter().filter_map(|(kind, name)| Some((kind, name.as_deref()?)))
+}
+
+/// Fails if the cluster would reject a dependency on the group.
+pub async fn require_awaited_group(context: &CliContext, name: &str) -> Result<(), CliError> {
+    match batches::read_last_results(context, name).await {
+        Ok(page) if page.unknown_group => {}
+        Err(failure) if failure.rejection().is_none() => return Err(failure),
+        _ => return Ok(()),
+    }
+
+    Err(CliError::usage(match Box::pin(nearest(context, NameKind::Group, name)).await {
+        Some(meant) => format!("invalid --depends: there is no group `{name}`; did you mean `{meant}`?"),
+        None => format!("invalid --depends: {}", raftq_api::unknown_group(name)),
+    }))
 }
 
 /// Warns and returns false if the name is unknown. With `--strict`, fails instead.
@@ -107,6 +132,9 @@ async fn describe_absence(context: &CliContext, kind: NameKind, name: &str) -> R
         Ok(true) => return Ok(None),
         Ok(false) => {}
         Err(failure) if has_code(&failure, ErrorCode::Forbidden) => {
+            if kind == NameKind::Group && batches::read_last_results(context, name).await?.empty_batch {
+                return Ok(None);
+            }
             return Ok(has_jobs.map(|_| format!("there is no {label} `{name}` with jobs that your token can read")));
         }
         Err(failure) => return Err(failure),

@@ -156,8 +156,8 @@ pub struct JobArgs {
     /// Fail the job if it is still waiting to start this long from now, including any delay [default: no deadline]
     #[arg(help_heading = "Scheduling", long, value_name = "TIME", value_parser = units::parse_duration)]
     pub(super) expire: Option<Duration>,
-    /// Wait for a job or a group to finish. Add states (succeeded, failed, canceled) to require an outcome, as in
-    /// `17:succeeded` or `group:night:failed`. Repeatable [default: none]
+    /// Wait for a job to succeed, or for other outcomes (succeeded, failed, canceled or any), as in `17:failed`. A group
+    /// needs its outcomes, as in `group:night:succeeded`, unless it is the job's own. Repeatable [default: none]
     #[arg(
         help_heading = "Scheduling",
         long,

@@ -17,7 +17,7 @@ pub mod warnings;
 use std::collections::BTreeMap;
 
 use clap::Args;
-use raftq_api::{Amount, Body, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
+use raftq_api::{Amount, Body, Depends, NeedsSpec, ResourceAmounts, Spec, UniqueUntil, command_key};
 use raftq_common::clock::Clock;
 use raftq_types::{
     job::{KIND_SLEEP, is_command},
@@ -99,6 +99,7 @@ impl SpecArgs {
     fn into_shared_spec(self) -> Result<Spec, CliError> {
         self.job.check_deadline()?;
         self.job.check_mistakes()?;
+        self.check_outcomes()?;
 
         let (work, directory) = self.build_work()?;
         let unique = if self.unique_command { Some(command_key(&work, directory.as_deref())) } else { self.unique };
@@ -136,10 +137,25 @@ impl SpecArgs {
         self.job.warnings()
     }
 
-    /// Returns the references to check after submission.
+    /// Returns the references to check before and after the submission.
     pub fn references(&self) -> References {
         let job = &self.job;
-        References { depends: job.depends.clone(), script: job.script(), ..References::default() }
+        References { depends: self.outside_dependencies().cloned().collect(), script: job.script() }
+    }
+
+    /// Omits the dependencies on the job's own groups, with which it waits for its turn.
+    fn outside_dependencies(&self) -> impl Iterator<Item = &Depends> {
+        let is_own = |group: &str| self.group.iter().any(|own| own == group);
+        self.job.depends.iter().filter(move |depends| !warnings::dependency_group(depends).is_some_and(is_own))
+    }
+
+    fn check_outcomes(&self) -> Result<(), CliError> {
+        let unstated = self.outside_dependencies().filter(|depends| depends.accept.is_empty());
+        let Some(group) = unstated.filter_map(warnings::dependency_group).next() else { return Ok(()) };
+        Err(CliError::usage(format!(
+            "cannot depend on group `{group}` without an outcome: write -d group:{group}:succeeded, or \
+             -d group:{group}:any to run after any outcome"
+        )))
     }
 
     /// Returns the queue if the user specified one.

@@ -67,10 +67,13 @@ fn labels_and_times_convert_to_api_units() {
         "-p -5 -r 2 --backoff 1s..1m --no-retry-after 1h --on-failure finish --lease 30 --no-rerun-on-loss --sleep 1",
         r#"{"priority":-5,"lease_ms":30000,"on_failure":"error","rerun_on_loss":false,"retries":2,"backoff":{"base_ms":1000,"cap_ms":60000},"no_retry_after_ms":3600000,"sleep":1}"#,
     );
-    check("-d 41:success -d 42 --sleep 1", r#"{"depends":[[41,["success"]],[42,[]]],"sleep":1}"#);
     check(
-        "-d group:a:b -d group:success --sleep 1",
-        r#"{"depends":[["group:a:b",[]],["group:success",[]]],"sleep":1}"#,
+        "-d 41 -d 42:any --sleep 1",
+        r#"{"depends":[[41,["success"]],[42,["success","error","canceled"]]],"sleep":1}"#,
+    );
+    check(
+        "-g a:b -d group:a:b -d group:any:any --sleep 1",
+        r#"{"groups":["a:b"],"depends":[["group:a:b",[]],["group:any",["success","error","canceled"]]],"sleep":1}"#,
     );
     check(
         "--cores 1.5 --ram 2G --time 1h --sleep 1",
@@ -96,6 +99,8 @@ fn conflicting_flags_are_rejected() {
         "--delay 1 --run-at 5 --sleep 1",
         "-d x --sleep 1",
         "-d 17:finished --sleep 1",
+        "-g day -d group:night --sleep 1",
+        "-d group:night:sucess --sleep 1",
         "-d group:night:success,bogus --sleep 1",
         "--gpus -1 -- ls",
         "--gpus 1 --resource gpu=2 -- ls",

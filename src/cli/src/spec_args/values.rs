@@ -11,6 +11,8 @@ use crate::{
     parse::{input, units},
 };
 
+const ANY_OUTCOME: &str = "any";
+
 /// The value of `--time`.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeEstimate {
@@ -74,23 +76,26 @@ pub fn parse_assignment(text: &str) -> Result<(String, String), String> {
     Ok((name.into(), value.into()))
 }
 
-/// Turns `17:success,error` into the API's form `[17, ["success", "error"]]`, and likewise `group:night:success`.
+/// Turns `17:succeeded,failed` into the API's form `[17, ["success", "error"]]`, and likewise `group:night:any`. A job
+/// without statuses must succeed, and a group without statuses gets the empty list.
 pub fn parse_depends(text: &str) -> Result<Depends, String> {
     let (target, statuses) = match text.strip_prefix("group:") {
         // A group's name can contain colons, so the last part is a list of statuses only if it starts with a status.
         Some(rest) => {
-            let is_status = |word: &str| parse_outcome(word).is_final();
+            let is_status = |word: &str| word == ANY_OUTCOME || parse_outcome(word).is_final();
             let parts = rest.rsplit_once(':').filter(|(_, last)| last.split(',').next().is_some_and(is_status));
             let (name, statuses) = parts.unwrap_or((rest, ""));
             (json!(format!("group:{name}")), statuses)
         }
         None => {
             let (id, statuses) = text.split_once(':').unwrap_or((text, ""));
-            let invalid = |_| format!("invalid dependency '{text}': expected 17, 17:succeeded or group:NAME");
+            let invalid = |_| format!("invalid dependency '{text}': expected 17, 17:failed or group:NAME:succeeded");
+            let statuses = if statuses.trim_matches(',').is_empty() { "succeeded" } else { statuses };
             (json!(id.parse::<u64>().map_err(invalid)?), statuses)
         }
     };
 
+    let statuses = if statuses == ANY_OUTCOME { "succeeded,failed,canceled" } else { statuses };
     let statuses: Vec<JobStatus> = statuses.split(',').filter(|status| !status.is_empty()).map(parse_outcome).collect();
     serde_json::from_value(json!([target, statuses])).map_err(|error| error.to_string())
 }

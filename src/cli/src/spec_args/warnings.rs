@@ -13,10 +13,7 @@ use crate::{
     context::CliContext,
     error::CliError,
     parse::selector::join_ids,
-    requests::{
-        job_json::JobJson,
-        lookup::{self, NameKind},
-    },
+    requests::{job_json::JobJson, lookup},
 };
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
@@ -68,22 +65,15 @@ fn shell_command(command: &[String]) -> String {
 pub struct References {
     pub depends: Vec<Depends>,
     pub script: Option<Script>,
-    /// A script with `--key` runs again after its groups have finished, so only an unknown group is a mistake.
-    pub is_keyed: bool,
 }
 
 impl References {
-    /// With `--strict`, rejects unknown names before the submission. Otherwise, [`Self::warn`] reports them afterward.
-    pub async fn check_if_strict(&self, context: &CliContext) -> Result<(), CliError> {
-        if !context.is_strict() {
-            return Ok(());
-        }
-
-        // A name with a placeholder differs for each row of a table.
-        let names: Vec<_> =
-            self.depends.iter().filter_map(dependency_group).filter(|name| !name.contains('{')).collect();
-        for name in names {
-            lookup::check(context, NameKind::Group, name).await?;
+    /// Rejects an unknown group before the command starts a batch or removes a job, and once for a whole list.
+    pub async fn check(&self, context: &CliContext) -> Result<(), CliError> {
+        // The spec is rejected if it names no outcome, or has a placeholder in a group.
+        let stated = self.depends.iter().filter(|depends| !depends.accept.is_empty());
+        for name in stated.filter_map(dependency_group).filter(|name| !name.contains('{')) {
+            lookup::require_awaited_group(context, name).await?;
         }
         Ok(())
     }
@@ -91,20 +81,6 @@ impl References {
     /// Prints warnings after job `id` is submitted. Ignores read errors.
     pub async fn warn(&self, context: &CliContext, id: u64) {
         let mut remarks = Vec::new();
-        let groups: Vec<(&str, FinalStatuses)> =
-            self.depends.iter().filter_map(|depends| Some((dependency_group(depends)?, depends.accept))).collect();
-        if !groups.is_empty()
-            && let Ok(job) = context.read_job(id, &[Field::Status, Field::WaitReasons]).await
-        {
-            for group in groups {
-                if !self.is_keyed
-                    || matches!(Box::pin(lookup::exists(context, NameKind::Group, group.0)).await, Ok(false))
-                {
-                    remarks.extend(group_warnings(&job, &[group]));
-                }
-            }
-        }
-
         let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(dependency_job).collect();
         if !awaited.is_empty() {
             let query = JobListQuery {
@@ -131,82 +107,16 @@ fn dependency_job(depends: &Depends) -> Option<(u64, FinalStatuses)> {
     if let JobRef::Id(id) = depends.on { Some((id.0, depends.accept)) } else { None }
 }
 
-/// Warns about a dependency that has already failed. The new job may wait indefinitely or run despite the failure.
+/// Warns that the new job cannot start until a user repairs its dependency.
 fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     let id = job.id();
-    match job.status {
-        JobStatus::Buried if accept.success || accept.is_empty() => {
-            Some(format!("the new job waits for job {id}, which has failed or is on hold: `raftq retry {id}` runs it"))
-        }
-        JobStatus::Error if accept.is_empty() => Some(format!(
-            "job {id} has failed, but the new job runs anyway; use -d {id}:succeeded to run only after a success"
-        )),
-        _ => None,
-    }
-}
-
-fn group_warnings(job: &JobJson, groups: &[(&str, FinalStatuses)]) -> Vec<String> {
-    // The dependencies of a delayed job are checked later.
-    if job.status == JobStatus::Delayed {
-        return Vec::new();
-    }
-    let awaited = job.awaited_groups();
-    let settled = groups.iter().filter(|(group, _)| !awaited.contains(group));
-    settled.map(|(group, accept)| settled_group_warning(group, *accept)).collect()
-}
-
-fn settled_group_warning(group: &str, accept: FinalStatuses) -> String {
-    // A failed job that awaits a retry is unfinished, but can decide a dependency on the group's outcome.
-    if !accept.is_empty() {
-        return format!("group `{group}` has no waiting or running job, so the new job does not wait for it");
-    }
-    // A group's name can contain a colon, so a misspelled status becomes part of the name.
-    let hint = if group.contains(':') { "; to require an outcome, use success, error or canceled" } else { "" };
-    format!("group `{group}` has no unfinished job, so the new job does not wait for it{hint}")
+    (job.status == JobStatus::Buried && accept.success)
+        .then(|| format!("the new job waits for job {id}, which has failed or is on hold: `raftq retry {id}` runs it"))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
-    use crate::requests::decoded::sample;
-
-    #[test]
-    fn groups_without_live_jobs_are_reported() {
-        let groups = ["night", "nihgt"].map(|group| (group, FinalStatuses::default()));
-        let job = |status: &str| -> JobJson {
-            sample(json!({ "status": status, "wait_reasons": [{ "code": "group", "group": "night", "message": "" }] }))
-        };
-        assert_eq!(
-            group_warnings(&job("blocked"), &groups),
-            ["group `nihgt` has no unfinished job, so the new job does not wait for it"]
-        );
-        assert!(group_warnings(&job("delayed"), &groups).is_empty());
-    }
-
-    #[test]
-    fn warn_about_group_with_status_describes_its_outcome() {
-        let any = FinalStatuses::default();
-        assert!(
-            settled_group_warning("night", FinalStatuses { success: true, ..any })
-                .contains("no waiting or running job")
-        );
-        assert!(settled_group_warning("night:sucess", any).ends_with("use success, error or canceled"));
-    }
-
-    #[test]
-    fn failed_jobs_are_reported() {
-        let awaited = |status: &str, accept| {
-            dependency_warning(&sample(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
-        };
-        let ended = FinalStatuses::default();
-        let errors = FinalStatuses { error: true, ..FinalStatuses::default() };
-
-        assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
-        assert!(awaited("error", ended).contains("use -d 17:succeeded"));
-        assert_eq!([awaited("running", ended), awaited("buried", errors), awaited("error", errors)], ["", "", ""]);
-    }
 
     #[test]
     fn shell_commands_are_distinguished_from_programs() {

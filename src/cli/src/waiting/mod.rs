@@ -1,13 +1,14 @@
 //! Waits until jobs finish or require intervention.
 //!
 //! A command sends successive long polls with the job's last known version. The node responds immediately if the job
-//! is final. The wait also stops if the job is buried. If the job depends on a buried job or no worker can run the job,
-//! the command prints a warning, because the wait could last indefinitely.
+//! is final. The wait also stops if the job is buried, or depends on a buried job and on nothing that can run. If no
+//! worker can run the job, the command prints a warning, because the wait could last indefinitely.
 
 pub mod blockers;
 mod child_jobs;
 pub mod ctrl_c;
 mod outcome;
+pub mod stuck;
 mod suspended;
 
 use std::{
@@ -30,6 +31,7 @@ use self::{
     blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message, buried_causes},
     ctrl_c::PendingJobs,
     outcome::{describe_delay, describe_failure},
+    stuck::CauseReporter,
 };
 use crate::{
     context::{CliContext, UNREACHABLE_MAX},
@@ -161,13 +163,18 @@ async fn until_all_settled(
     let mut open = ids.to_vec();
     let mut failed = 0;
     let mut reporter = BlockerReporter::default();
+    let mut causes = CauseReporter::default();
     let mut report_at = Instant::now() + BATCH_POLL_INTERVAL;
     while !open.is_empty() {
         let read_at = Instant::now();
         let rest = open.split_off(open.len().min(JOBS_PER_READ));
         let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
-        let live: Vec<JobJson> =
+        let mut live: Vec<JobJson> =
             open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.status.is_settled()).collect();
+
+        let blocked: Vec<u64> = live.iter().filter(|job| awaits_dependencies(job)).map(JobJson::id).collect();
+        let stuck = causes.report(context, &blocked).await?;
+        live.retain(|job| !stuck.contains(&job.id()));
 
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, settled_ids): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
@@ -175,7 +182,11 @@ async fn until_all_settled(
             let mut jobs = fetch_jobs(context, chunk, &[&SUBJECT_FIELDS[..], FINISHED_FIELDS].concat()).await?;
             for id in chunk {
                 let settled = match jobs.remove(id) {
-                    Some(job) if job.status.is_settled() => Ok(job),
+                    Some(job)
+                        if job.status.is_settled() || (stuck.contains(id) && job.status == JobStatus::Blocked) =>
+                    {
+                        Ok(job)
+                    }
                     // The job was just retried.
                     Some(_) => {
                         live_ids.push(*id);
@@ -231,6 +242,10 @@ async fn until_all_settled(
     Ok(failed)
 }
 
+fn awaits_dependencies(job: &JobJson) -> bool {
+    job.status == JobStatus::Blocked && (!job.blocked_by.is_empty() || !job.awaited_groups().is_empty())
+}
+
 /// Prints the job's output and then its outcome. Returns whether the job has succeeded.
 async fn report_with_output(
     context: &CliContext,
@@ -278,7 +293,7 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
     Ok(job.succeeded())
 }
 
-/// Waits until the job, or its last continuation, is final or buried.
+/// Waits until the job, or its last continuation, is final, buried or stuck.
 pub async fn wait_until_settled(context: &CliContext, mut id: u64) -> Result<JobJson, CliError> {
     loop {
         let job = poll_until_settled(context, id).await?;
@@ -311,12 +326,15 @@ async fn poll_until_settled(context: &CliContext, id: u64) -> Result<JobJson, Cl
     let mut known = LastSeen::default();
     let mut blockers = BlockerLookup::default();
     loop {
-        let answer = poll_once(context, id, known, LONG_POLL_TIMEOUT).await?;
+        let answer = poll_once(context, id, known, blockers.shorten(LONG_POLL_TIMEOUT)).await?;
         let job = answer.job;
         known.version = job.as_ref().map(|job| job.version).or(known.version);
-        match job {
-            Some(job) if job.status.is_settled() => return Ok(job),
-            job => blockers.warn(context, id, job.as_ref()).await?,
+        let ended = match job {
+            Some(job) if job.status.is_settled() => Some(job),
+            job => blockers.check(context, id, job.as_ref()).await?,
+        };
+        if let Some(job) = ended {
+            return Ok(job);
         }
     }
 }
@@ -325,16 +343,43 @@ async fn poll_until_settled(context: &CliContext, id: u64) -> Result<JobJson, Cl
 #[derive(Default)]
 pub struct BlockerLookup {
     status: JobStatus,
+    /// The job, while it waits for its dependencies.
+    dependent: Option<JobJson>,
+    warned_at: Option<Instant>,
     /// The messages that were already printed.
     reported: BTreeSet<String>,
 }
 
 impl BlockerLookup {
-    /// Prints each reason for a potentially long wait once. `changed` is the job if it has changed.
-    pub async fn warn(&mut self, context: &CliContext, id: u64, changed: Option<&JobJson>) -> Result<(), CliError> {
+    /// Keeps a poll short while the job can become stuck, which does not change the job.
+    pub fn shorten(&self, poll: Duration) -> Duration {
+        if self.dependent.is_some() { poll.min(BATCH_POLL_INTERVAL) } else { poll }
+    }
+
+    /// Returns the job if it is stuck. Otherwise, prints each reason for a potentially long wait once. `changed` is the
+    /// job if it has changed.
+    pub async fn check(
+        &mut self,
+        context: &CliContext,
+        id: u64,
+        changed: Option<&JobJson>,
+    ) -> Result<Option<JobJson>, CliError> {
         if let Some(job) = changed {
             self.status = job.status.clone();
+            self.dependent = awaits_dependencies(job).then(|| job.clone());
         }
+        if self.dependent.is_some() && !CauseReporter::default().report(context, &[id]).await?.is_empty() {
+            return Ok(self.dependent.take());
+        }
+
+        if self.dependent.is_none() || self.warned_at.is_none_or(|at| at.elapsed() >= LONG_POLL_TIMEOUT) {
+            self.warned_at = Some(Instant::now());
+            self.warn(context, id, changed).await?;
+        }
+        Ok(None)
+    }
+
+    async fn warn(&mut self, context: &CliContext, id: u64, changed: Option<&JobJson>) -> Result<(), CliError> {
         match (&self.status, changed) {
             (JobStatus::Blocked, _) => self.warn_of_blockers(context, id, changed).await,
             // Most queued jobs run soon. So the reason is printed only if the job has not changed during a whole poll.

@@ -42,6 +42,10 @@ pub fn is_for_people() -> bool {
 fn describe_with_status(job: &JobJson, status: &str) -> String {
     let id = job.id();
     let subject = subject(job);
+    if job.status == JobStatus::Blocked {
+        return format!("{subject} cannot run until its dependency is repaired");
+    }
+
     let reason =
         failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
     let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
@@ -73,7 +77,10 @@ const ERROR_MAX: usize = 600;
 
 /// Describes the failure, the job's error line, and where to find the full output.
 pub fn describe_failure(job: &JobJson) -> String {
-    if job.error().is_some() || job.known_suspension().is_some_and(|cause| cause != Suspension::Failed) {
+    if job.status == JobStatus::Blocked
+        || job.error().is_some()
+        || job.known_suspension().is_some_and(|cause| cause != Suspension::Failed)
+    {
         return describe_outcome(job);
     }
     let Some(last) = job.error_line.as_deref().map(str::trim).filter(|line| !job_json::is_signal_report(line)) else {

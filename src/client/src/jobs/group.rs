@@ -1,13 +1,13 @@
 //! Reads the progress of a group of jobs, and waits for the group.
 
 use raftq_api::{
-    GroupCountsView, WallMs,
-    endpoints::{GroupQuery, ShowGroup},
+    GroupCountsView, StartBatchRequest, WallMs,
+    endpoints::{GroupQuery, ShowGroup, StartBatch},
 };
 use serde::{Deserialize, Serialize};
 
 use super::waiter::{LONG_POLL, OUTAGE_PAUSE, is_outage};
-use crate::{Client, ClientError, request::millis};
+use crate::{Client, ClientError, request::millis, running_job};
 
 /// How a group ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,6 +19,11 @@ pub enum GroupOutcome {
     Error,
     /// A member was canceled, and no member failed.
     Canceled,
+}
+
+impl GroupOutcome {
+    /// Every outcome, for a job that runs however its group ends.
+    pub const ANY: &'static [Self] = &[Self::Success, Self::Error, Self::Canceled];
 }
 
 /// The progress of a group.
@@ -43,6 +48,13 @@ impl Client {
     /// Reads a group's progress. An unknown group is rejected with `not_found`.
     pub async fn group(&self, name: &str) -> Result<GroupInfo, ClientError> {
         self.endpoint(ShowGroup(name.to_owned())).fetch().await
+    }
+
+    /// Starts a new, empty batch, so that a job can depend on a group that may get no members. The previous batch keeps
+    /// its jobs and callbacks.
+    pub async fn start_batch(&self, group: &str) -> Result<(), ClientError> {
+        let call = self.endpoint(StartBatch(group.to_owned())).body(&StartBatchRequest::default());
+        call.map_call(|call| call.sent_by_job(running_job::current())).execute().await
     }
 
     /// Waits until a group has [settled](GroupInfo::settled). Waiting continues through failovers and outages.

@@ -30,7 +30,7 @@ pub struct JobHandle<T = Value> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WaitError {
-    /// The job was buried, failed or was canceled.
+    /// The job was buried, failed or was canceled, or it stays blocked because a job that it needs is buried.
     #[error(transparent)]
     Failed(JobFailure),
     /// The timeout expired. The job is not affected.
@@ -174,7 +174,7 @@ impl<T: DeserializeOwned> JobHandle<T> {
         }
         let attempt = job.ops.iter().rev().find_map(|op| op.history.last().filter(|attempt| attempt.error.is_some()));
         let error = attempt.and_then(|attempt| attempt.error.clone());
-        let summary = attempt.and_then(|attempt| attempt.summary.clone());
+        let summary = attempt.and_then(|attempt| attempt.summary.clone()).or_else(|| job.error_line.clone());
         Err(WaitError::Failed(JobFailure { id: job.id, status, reason: job.fail_reason.clone(), error, summary }))
     }
 

@@ -51,6 +51,8 @@ struct Draft {
     meta: Map<String, Value>,
     trace: TraceContext,
     key: Option<Arc<str>>,
+    /// The groups in which the job waits for its turn.
+    turns: Vec<Arc<str>>,
     /// Reported at submission, so that the builder's methods can be chained.
     error: Option<ClientError>,
 }
@@ -215,14 +217,15 @@ impl<Target> NewJob<Target> {
         self.after_success(JobRef::Named(label.into()))
     }
 
-    /// Runs the job after the earlier jobs of a group have finished. A buried job has not finished, so see
-    /// [`on_failure`](Self::on_failure).
-    pub fn after_group(self, group: &str) -> Self {
+    /// Runs the job after the earlier jobs of its own [group](Self::group) have finished. A buried job has not finished,
+    /// so see [`on_failure`](Self::on_failure). For another group, use [`after_group_outcome`](Self::after_group_outcome).
+    pub fn after_group(mut self, group: &str) -> Self {
+        self.draft.turns.push(group.into());
         self.after_group_outcome(group, &[])
     }
 
-    /// Runs the job if a group ends with one of these outcomes, and cancels the job otherwise. An empty list accepts
-    /// any outcome.
+    /// Runs the job if a group ends with one of these outcomes, such as [`GroupOutcome::ANY`], and cancels the job
+    /// otherwise. The group must exist.
     pub fn after_group_outcome(self, group: &str, outcomes: &[GroupOutcome]) -> Self {
         let accept = FinalStatuses {
             success: outcomes.contains(&GroupOutcome::Success),
@@ -314,9 +317,15 @@ impl<Target> NewJob<Target> {
     }
 
     pub(super) fn into_spec(self) -> Result<Spec, ClientError> {
-        let Draft { mut spec, meta, error, .. } = *self.draft;
+        let Draft { mut spec, meta, turns, error, .. } = *self.draft;
         if let Some(error) = error {
             return Err(error);
+        }
+        if let Some(group) = turns.iter().find(|group| !spec.groups.contains(*group)) {
+            return Err(ClientError::Usage(format!(
+                "cannot depend on group `{group}` without an outcome: use `after_group_outcome` with \
+                 `&[GroupOutcome::Success]` or `GroupOutcome::ANY`"
+            )));
         }
         if !meta.is_empty() {
             spec.meta = Some(to_raw_value(&meta).map_err(|error| encoding_error("the job's meta", &error))?);

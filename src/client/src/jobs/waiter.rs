@@ -13,7 +13,7 @@ use std::{
 
 use raftq_api::{
     ErrorBody, Field, JobId, JobRecord, JobStatus,
-    endpoints::{JobListQuery, JobListResponse, ListJobs},
+    endpoints::{JobListQuery, JobListResponse, ListJobs, StuckJob},
 };
 use raftq_types::error_code::ErrorCode;
 use tokio::{
@@ -62,7 +62,7 @@ struct Poller {
     is_counted: bool,
 }
 
-/// Returns the job once it has finished or is buried.
+/// Returns the job once it has finished, is buried, or is stuck behind a buried job.
 pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<JobRecord>, ClientError> {
     loop {
         let (reply, result) = oneshot::channel();
@@ -164,7 +164,7 @@ impl Poller {
         Some((waits, ROTATION_POLL))
     }
 
-    /// Returns the jobs that have ended or are missing.
+    /// Returns the jobs that have ended, are stuck or are missing.
     async fn poll(&self, jobs: BTreeSet<JobId>, duration: Duration) -> Result<Vec<JobRecord>, ClientError> {
         let query = JobListQuery {
             ids: Some(jobs.iter().map(JobId::to_string).collect::<Vec<_>>().join(",")),
@@ -179,6 +179,7 @@ impl Poller {
         let call = self.client.endpoint(ListJobs).query(&query).waiting(duration);
         match call.deadline(self.client.deadline() + duration).fetch::<JobListResponse<JobRecord>>().await {
             Ok(list) if !list.jobs.is_empty() => return Ok(list.jobs),
+            Ok(list) if !list.stuck.is_empty() => return Ok(list.stuck.into_iter().map(to_record).collect()),
             // A node that is shutting down responds immediately.
             Ok(_) => sleep_until(started + duration.min(OUTAGE_PAUSE)).await,
             Err(error) if is_outage(&error) => {
@@ -200,6 +201,11 @@ impl Drop for Poller {
             queue.waits.clear();
         }
     }
+}
+
+fn to_record(StuckJob { id, message, .. }: StuckJob) -> JobRecord {
+    let fail_reason = Some(raftq_types::fail_reason::DEPENDENCY.into());
+    JobRecord { id, status: JobStatus::Blocked, fail_reason, error_line: Some(message), ..JobRecord::default() }
 }
 
 async fn wait_until_abandoned(waits: &mut [Wait]) {

@@ -14,6 +14,7 @@ use raftq_types::{
 use crate::{
     commands::{cancel, kick, run_job_unit},
     context::{ApplyContext, batches::DisplacedJob},
+    rows::keys,
 };
 
 const REMOVED_REASON: &str = "its list was submitted again without this job";
@@ -29,10 +30,17 @@ pub fn start(
     if let Some(refusal) = limits::check_name("name", group).err().or_else(|| context.state.drain.refusal()) {
         return CommandResponse::Refused(refusal);
     }
-    if !context.declare_run_batch(group, sender) && !only_for_run {
+    if !context.declare_run_batch(group, sender) && (!only_for_run || lacks_batch(context, group)) {
         context.declare_batch(group);
     }
     CommandResponse::Done
+}
+
+fn lacks_batch(context: &ApplyContext, group: &Arc<str>) -> bool {
+    let owner = context.state.batch_owner(Some(&context.principal));
+    context.state.rules().groups_must_exist
+        && context.read(keys::CurrentBatch(group.clone(), owner.into())).is_none()
+        && context.state.group_totals(context.rows, group).is_none()
 }
 
 /// Lets the next member start a new batch once no member is live.

@@ -32,6 +32,13 @@ pub struct GroupSummary {
 }
 
 impl State {
+    /// Returns whether no user and no run has a batch in the group. Always false while empty submissions create none.
+    pub fn is_unknown_group(&self, rows: &dyn RowReader, name: &Arc<str>) -> bool {
+        self.rules().groups_must_exist
+            && self.batches_for(rows, name, None).is_empty()
+            && self.group(rows, name, |_| true).is_none()
+    }
+
     /// Like [`Self::group_for`], for a user without members.
     pub fn group(&self, rows: &dyn RowReader, name: &str, in_scope: impl Fn(&str) -> bool) -> Option<GroupSummary> {
         self.group_for(rows, name, None, in_scope)

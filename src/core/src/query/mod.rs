@@ -15,6 +15,7 @@ pub mod limits;
 pub mod lineage;
 pub mod once;
 mod pool_view;
+mod prerequisites;
 pub mod queue_position;
 pub mod read_budget;
 mod ready_kinds;

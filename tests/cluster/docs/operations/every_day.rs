@@ -85,8 +85,8 @@ fn drain_and_pause_match_documented_table() {
     site.run(1, &open);
     traffic.wait_for_progress();
 
-    site.run(1, &pause_one);
     etl.submit(&etl.task(1));
+    site.run(1, &pause_one);
     assert!(etl.claim().is_none(), "a paused queue hands out a job");
     traffic.wait_for_progress();
     site.run(1, &pause_all);

@@ -60,6 +60,8 @@ class InlineMode:
         """Returns the result that a node would return for `call`."""
         if call.method == "POST" and call.path == "/v1/jobs":
             response = self._submit(json.loads(call.body or b""), call.key)
+        elif call.path.endswith("/batches") and json.loads(call.body or b"").get("only_for_run"):
+            response = {}  # A submission without jobs has nothing to record.
         elif call.method == "GET" and (match := JOB_PATH.fullmatch(call.path)):
             response = self._fetch(int(match[1]), waits=bool(match[2]))
         else:

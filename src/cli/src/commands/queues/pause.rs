@@ -64,10 +64,15 @@ impl PauseTarget {
         SetQueue(self.queue.as_deref().unwrap_or("*").to_owned())
     }
 
-    /// Returns whether the queue exists. `job_command` is the equivalent command for a job.
-    async fn check_queue(&self, context: &CliContext, job_command: &str) -> Result<bool, CliError> {
+    /// Returns whether the queue exists, according to `check`. `job_command` is the equivalent command for a job.
+    async fn check_queue(
+        &self,
+        context: &CliContext,
+        job_command: &str,
+        check: impl AsyncFnOnce(&str) -> Result<bool, CliError>,
+    ) -> Result<bool, CliError> {
         let Some(queue) = self.queue.as_deref().filter(|queue| *queue != "*") else { return Ok(true) };
-        let checked = lookup::check(context, NameKind::Queue, queue).await;
+        let checked = check(queue).await;
         if !matches!(checked, Ok(true)) && queue.parse::<u64>().is_ok() {
             context
                 .output
@@ -96,7 +101,8 @@ pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
     }
-    args.target.check_queue(context, "hold").await?;
+    let require = async |queue: &str| lookup::require(context, NameKind::Queue, queue).await.map(|()| true);
+    args.target.check_queue(context, "hold", require).await?;
 
     match args.duration {
         Some(time) => pause_for(context, &args.target, time).await?,
@@ -111,7 +117,8 @@ pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
     }
 
     // An unknown queue is not paused, but a script still expects the response.
-    if args.target.check_queue(context, "unhold").await? || !context.output.is_terminal() {
+    let warn = async |queue: &str| lookup::check(context, NameKind::Queue, queue).await;
+    if args.target.check_queue(context, "unhold", warn).await? || !context.output.is_terminal() {
         set_paused(context, &args.target, false).await?;
     }
     if args.target.all {

@@ -31,7 +31,7 @@ use crate::{
     job_output::{self, OutputFilter},
     output::format::pluralize,
     parse::input::InputFile,
-    requests::batches::{start, start_for_run},
+    requests::batches::{start, start_if_absent},
     spec_args::{conflict_args::ConflictArgs, warnings::References},
     waiting,
 };
@@ -241,13 +241,13 @@ async fn start_new_batches(
     Ok(())
 }
 
-/// A run without jobs needs its batch too, or it would report the previous run's outcome.
+/// A list without jobs needs its batch too, or a wait or a callback would find no group, or a previous run's outcome.
 async fn start_empty_batches(context: &CliContext, options: &BulkOptions) -> Result<(), CliError> {
     for group in options.jobs.template().into_iter().flat_map(|template| &template.spec.groups) {
         if options.new_batch {
             start(context, group).await?;
         } else {
-            start_for_run(context, group).await?;
+            start_if_absent(context, group).await?;
         }
     }
     Ok(())

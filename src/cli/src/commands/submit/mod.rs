@@ -145,9 +145,8 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         return Err(CliError::usage("cannot use --key: keys belong to a group; add --group NAME"));
     }
 
-    let mut references = args.spec.references();
-    references.is_keyed = keys.is_keyed();
-    references.check_if_strict(context).await?;
+    let references = args.spec.references();
+    references.check(context).await?;
 
     let waiting = WaitMode::from_flags(wait, follow);
     let queue = args.spec.queue();

@@ -15,7 +15,7 @@ use crate::{
     output::format::pluralize,
     parse::selector::{Members, SelectorArgs},
     requests::{lookup, resolve_selector, states::Counts},
-    waiting::{await_all, wait_for_selected},
+    waiting::{await_all, stuck, wait_for_selected},
 };
 
 /// Waits for the group `name`. `selection` has no IDs or states, but can select a part of the group.
@@ -28,10 +28,7 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         response => response?,
     };
     let Some(group) = group else {
-        if context.is_strict() {
-            return Err(lookup::not_found(format!("group `{name}` has no batch to wait for")));
-        }
-        return wait_for_selected(context, &[]).await;
+        return Err(lookup::not_found(format!("group `{name}` has no batch to wait for")));
     };
 
     let selection = &selection.with_members(Members::Batch);
@@ -107,7 +104,9 @@ async fn until_settled(
         }
 
         ids = resolve_selector::resolve_ids(context, &active).await?;
-        if ids.is_empty() {
+        if stuck::find(context, &ids).await?.len() == ids.len() {
+            ids.clear();
+
             // An unschedulable member can count as waiting. Read again, in case a member has finished just now.
             let group = read_group(context, name).await?;
             if group.as_ref().is_none_or(|group| group.settled) {

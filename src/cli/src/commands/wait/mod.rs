@@ -6,7 +6,7 @@ use raftq_api::endpoints::SelectPurpose;
 
 use crate::{
     context::CliContext,
-    error::{CliError, CliResult},
+    error::CliResult,
     parse::selector::SelectorArgs,
     requests::{lookup, resolve_selector},
     waiting::wait_for_selected,
@@ -20,33 +20,22 @@ pub struct WaitArgs {
 }
 
 pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
-    lookup::check_selection(context, &args.select).await?;
+    lookup::require_selection(context, &args.select).await?;
 
     let selection = &args.select;
     if let Some(name) = selection.group.as_ref().filter(|_| has_default_states(selection)) {
         return group::wait_for_group(context, name, selection).await;
     }
 
-    let ids = if context.is_strict() && selection.is_by_property() {
-        select_strictly(context, selection).await?
-    } else {
-        resolve_selector::resolve_for(context, selection, SelectPurpose::Wait).await?
-    };
+    let ids = resolve_selector::resolve_for(context, selection, SelectPurpose::StrictWait).await?;
+
+    // The cluster selects the newest job of a name or key even if it has finished, so there has never been one.
+    if ids.is_empty() && (selection.unique.is_some() || selection.name.is_some()) && has_default_states(selection) {
+        return Err(lookup::not_found("no job matches the selection; check the name or the key".to_owned()));
+    }
     wait_for_selected(context, &ids).await
 }
 
 fn has_default_states(selection: &SelectorArgs) -> bool {
     selection.ids.is_empty() && !selection.restricts_state()
-}
-
-async fn select_strictly(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let purpose = SelectPurpose::StrictWait;
-    let names_one_task = selection.unique.is_some() || selection.name.is_some();
-    let ids = resolve_selector::resolve_for(context, selection, purpose).await?;
-
-    // The cluster selects the newest job of a name or key even if it has finished, so there has never been one.
-    if ids.is_empty() && names_one_task && has_default_states(selection) {
-        return Err(lookup::not_found("no job matches the selection; check the name or the key".to_owned()));
-    }
-    Ok(ids)
 }

@@ -1,6 +1,7 @@
 //! An API request as handlers see it. A handler uses the request either to propose a command or to read the state.
 
 pub mod body;
+mod groups;
 pub mod headers;
 pub mod params;
 mod raw_body;

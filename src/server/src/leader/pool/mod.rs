@@ -213,7 +213,7 @@ impl<Q: QueueHandle> Pool<Q> {
     /// Sends all pending reports. If the queue rejects part of a report, the report is retried without that part.
     async fn report_all(&self, holder: &mut LeaseHolder) {
         while holder.table().has_pending_calls() {
-            let items = calls::take_lease_items(holder, self.options.read_spec);
+            let items = calls::take_lease_items(&self.queue, holder, self.options.read_spec);
 
             let instructions = match self.propose_reports(&items).await.answer {
                 CommandResponse::Leases { results, .. } => {

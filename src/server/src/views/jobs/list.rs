@@ -105,7 +105,7 @@ impl ListRequest {
         let WithRows { index, rows, value } =
             read::read_jobs(view, ids, &self.selection.with_filter_fields(&self.fields));
 
-        let mut list = JobList { jobs: Vec::new(), next: None };
+        let mut list = JobList { jobs: Vec::new(), next: None, stuck: Vec::new() };
         let mut bytes = 0;
         for (at, (&id, parts)) in ids.iter().zip(value).enumerate() {
             if bytes > BYTES_MAX {
@@ -151,7 +151,7 @@ impl ListRequest {
             bytes += job.get().len();
             jobs.push(job);
         }
-        AtIndex { index, value: JobList { jobs, next: next.as_ref().map(text) } }
+        AtIndex { index, value: JobList { jobs, next: next.as_ref().map(text), stuck: Vec::new() } }
     }
 
     /// Returns a few jobs for each combination of status, exit code and reason, with the number of matches that this
@@ -193,7 +193,7 @@ impl ListRequest {
         let with_count =
             groups.into_values().flat_map(|(count, jobs)| jobs.into_iter().map(move |parts| (count, parts)));
         let jobs = with_count.map(|(count, parts)| encode(&parts.select(&self.fields).similar(count))).collect();
-        AtIndex { index, value: JobList { jobs, next: next.map(|id| id.to_string()) } }
+        AtIndex { index, value: JobList { jobs, next: next.map(|id| id.to_string()), stuck: Vec::new() } }
     }
 }
 

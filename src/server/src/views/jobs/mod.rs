@@ -15,6 +15,7 @@ pub mod select;
 pub mod stale_inputs;
 pub mod step_history;
 pub mod steps;
+pub mod stuck;
 pub mod value_stream;
 mod wait_reasons;
 pub mod why;

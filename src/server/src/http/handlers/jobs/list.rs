@@ -1,6 +1,6 @@
 //! GET /v1/jobs: pages of jobs ordered by ID or priority, or a few examples of each kind of job.
 
-use std::time::Duration;
+use std::{ops::ControlFlow, time::Duration};
 
 use raftq_api::{
     Field, JobRecord, Times, WAIT_MS_MAX,
@@ -11,7 +11,7 @@ use raftq_types::ids::{JobId, Priority};
 use tokio::time::Instant;
 
 use super::{
-    list_wait::ListWaiter,
+    list_wait::{ListWaiter, WaitEnd, find_stuck},
     paging::parse_cursor,
     read::{observe_hidden_jobs, parse_fields},
 };
@@ -87,17 +87,25 @@ pub async fn list(
                 let batch = current_members(&view, &group.into(), Some(&user), parent_job);
                 page_request.selection.members = Some(MemberFilter { scope, batch });
             }
-            let result = page_request.execute(&view);
-            Ok((JsonResponse::equivalent(&result.value).at_index(result.index), !result.value.jobs.is_empty()))
+            let page = page_request.execute(&view);
+            if page.value.jobs.is_empty() {
+                return Ok(ControlFlow::Continue(page));
+            }
+            Ok(ControlFlow::Break(JsonResponse::equivalent(&page.value).at_index(page.index)))
         };
-        let (response, has_match) = if is_small { read()? } else { run_blocking(read).await? };
+        let mut page = match if is_small { read()? } else { run_blocking(read).await? } {
+            ControlFlow::Break(response) => return Ok(response),
+            ControlFlow::Continue(empty_page) => empty_page,
+        };
 
         // If the wait ends without a change, the empty page is the response.
-        let Some(waiter) = waiter.as_mut().filter(|_| !has_match && !call.http.waiters.is_shut_down()) else {
-            return Ok(response);
+        let end = match waiter.as_mut().filter(|_| !call.http.waiters.is_shut_down()) {
+            Some(waiter) => Box::pin(waiter.wait(&call, &request, until)).await?,
+            None => WaitEnd::Over(Box::pin(find_stuck(&call, &request, until)).await?.unwrap_or_default()),
         };
-        if !Box::pin(waiter.wait(&call, &request, until)).await? {
-            return Ok(response);
+        if let WaitEnd::Over(stuck) = end {
+            page.value.stuck = stuck;
+            return Ok(JsonResponse::equivalent(&page.value).at_index(page.index));
         }
 
         // The first read had the requested consistency, and the local state only moves forward from there.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::Field;
+use raftq_api::{Field, endpoints::StuckJob};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Status};
 use tokio::{sync::watch, time::Instant};
@@ -12,7 +12,10 @@ use crate::{
         error::ApiError,
         request::{ApiRequest, run_blocking},
     },
-    views::jobs::list::{IdsCursor, ListMode, ListRequest},
+    views::jobs::{
+        list::{IdsCursor, ListMode, ListRequest},
+        stuck,
+    },
     waiters::{KeyedWaiter, is_settled},
 };
 
@@ -20,6 +23,14 @@ use crate::{
 const REREAD_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a request can wait for its jobs before it makes sure that this node is still the leader.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(10);
+/// Also the least time that a request for stuck jobs waits, so that a client that ignores them does not spin.
+const STUCK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+pub enum WaitEnd {
+    Changed,
+    /// The time is up, the client has left, or these jobs cannot run.
+    Over(Vec<StuckJob>),
+}
 
 /// The changes that can give a list a match.
 pub enum ListWaiter<'a> {
@@ -35,18 +46,11 @@ impl<'a> ListWaiter<'a> {
     /// Call this before the first read, so that no change is missed.
     pub fn register(call: &'a ApiRequest, request: &ListRequest) -> Self {
         let waiters = &call.http.waiters;
-        let selection = &request.selection;
-        let needs_settled_job =
-            Status::ALL.into_iter().all(|status| is_settled(status) || !selection.includes_status(status));
-
-        // A filter or a group can begin to match without a change to the job itself.
-        let follows_own_changes = selection.filter.is_none() && selection.group.is_none();
-
         match &request.listing {
-            ListMode::ExplicitIds { ids, .. } if follows_own_changes && needs_settled_job => {
+            ListMode::ExplicitIds { ids, .. } if awaits_settling(request) => {
                 Self::Settling(waiters.settled_jobs.register_all(ids.clone()))
             }
-            ListMode::ExplicitIds { ids, .. } if follows_own_changes => {
+            ListMode::ExplicitIds { ids, .. } if follows_own_changes(request) => {
                 Self::Changing(waiters.jobs.register_all(ids.clone()))
             }
             _ => Self::Anything(waiters.events.subscribe()),
@@ -87,8 +91,39 @@ impl<'a> ListWaiter<'a> {
         }
     }
 
+    /// Waits for a change, and meanwhile checks whether the awaited jobs can still run. That changes none of those jobs,
+    /// so nothing would wake the request.
+    pub async fn wait(
+        &mut self,
+        call: &ApiRequest,
+        request: &ListRequest,
+        until: Instant,
+    ) -> Result<WaitEnd, ApiError> {
+        let mut may_get_stuck = matches!(self, Self::Settling(_));
+        loop {
+            let check_at = if may_get_stuck { until.min(Instant::now() + STUCK_CHECK_INTERVAL) } else { until };
+            if self.wait_for_change(call, request, check_at).await? {
+                return Ok(WaitEnd::Changed);
+            }
+            if !may_get_stuck || Instant::now() < check_at {
+                return Ok(WaitEnd::Over(Vec::new()));
+            }
+
+            match find_stuck(call, request, until).await? {
+                Some(stuck) if !stuck.is_empty() => return Ok(WaitEnd::Over(stuck)),
+                _ if check_at == until => return Ok(WaitEnd::Over(Vec::new())),
+                stuck => may_get_stuck = stuck.is_some(),
+            }
+        }
+    }
+
     /// Returns false if the wait times out or the client stops sending.
-    pub async fn wait(&mut self, call: &ApiRequest, request: &ListRequest, until: Instant) -> Result<bool, ApiError> {
+    async fn wait_for_change(
+        &mut self,
+        call: &ApiRequest,
+        request: &ListRequest,
+        until: Instant,
+    ) -> Result<bool, ApiError> {
         match self {
             Self::Settling(waiter) => Ok(!wait_for_jobs(call, waiter, until).await.is_empty()),
             Self::Changing(waiter) => wait_for_match(call, request, waiter, until).await,
@@ -100,6 +135,36 @@ impl<'a> ListWaiter<'a> {
             }
         }
     }
+}
+
+/// Returns `None` unless the request waits for jobs that have pending dependencies.
+pub async fn find_stuck(
+    call: &ApiRequest,
+    request: &ListRequest,
+    until: Instant,
+) -> Result<Option<Vec<StuckJob>>, ApiError> {
+    let ListMode::ExplicitIds { ids, .. } = &request.listing else { return Ok(None) };
+    if !awaits_settling(request) {
+        return Ok(None);
+    }
+
+    let view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;
+    let redaction = call.redaction();
+    let ids = stuck::with_pending_dependencies(&view, ids, &redaction);
+    if ids.is_empty() {
+        return Ok(None);
+    }
+    call.run_reader(view, move |view| Ok(Some(stuck::find(view, &ids, &redaction)))).await
+}
+
+fn awaits_settling(request: &ListRequest) -> bool {
+    follows_own_changes(request)
+        && Status::ALL.into_iter().all(|status| is_settled(status) || !request.selection.includes_status(status))
+}
+
+/// A filter or a group can begin to match without a change to the job itself.
+fn follows_own_changes(request: &ListRequest) -> bool {
+    request.selection.filter.is_none() && request.selection.group.is_none()
 }
 
 /// Returns the jobs that have changed, or none if the wait is over.

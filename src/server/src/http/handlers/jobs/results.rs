@@ -10,7 +10,7 @@ use raftq_core::rows::RowReader;
 use raftq_raft::StateView;
 use raftq_types::{
     access::AuthMode,
-    ids::{JobId, LeaseId},
+    ids::{JobId, LeaseId, WallMs},
 };
 
 use super::{
@@ -26,12 +26,14 @@ use crate::{
         run_blocking,
     },
     views::{
+        groups::GroupReader,
         jobs::{
             page::PAGE_ENTRIES_MAX,
             read::{WithRows, query_state, read_submitter},
             results::ResultReader,
         },
         read_scope::ReadScope,
+        stepwise::Stepwise,
     },
 };
 
@@ -49,7 +51,15 @@ pub async fn group(
     let parent_job = headers::parent_job(&call.headers)?;
 
     run_blocking(move || {
-        let page = ResultReader::new(&view, scope, limit).group(&name, &user, parent_job, cursor);
+        let mut page = ResultReader::new(&view, scope, limit).group(&name, &user, parent_job, cursor);
+        if page.results.is_empty() {
+            let groups = GroupReader { scope: None, user: Some(&user), sender: parent_job, now: WallMs(0) };
+            view.step(|state, rows| {
+                let group = groups.describe(state, rows, &name);
+                page.unknown_group = group.is_none() && state.is_unknown_group(rows, &name.as_str().into());
+                page.empty_batch = group.is_some_and(|group| group.total == 0);
+            });
+        }
         Ok(JsonResponse::json(&page).at_index(view.min_index()))
     })
     .await

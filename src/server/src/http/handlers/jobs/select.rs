@@ -29,8 +29,7 @@ pub async fn select(QueryParams(query): QueryParams<SelectQuery>, call: ApiReque
     let purpose = match query.purpose {
         SelectPurpose::Show => Purpose::Show,
         SelectPurpose::Logs => Purpose::Logs,
-        SelectPurpose::Wait => Purpose::Wait,
-        SelectPurpose::StrictWait => Purpose::StrictWait,
+        SelectPurpose::Wait | SelectPurpose::StrictWait => Purpose::Wait,
         SelectPurpose::Rerun => Purpose::Rerun,
     };
     let after = query.after.as_deref().unwrap_or("0").parse();

@@ -80,6 +80,16 @@ pub async fn signal(JobPath(id): JobPath, WithBody(call, request): WithBody<Sign
 pub async fn signal_by_key(WithBody(call, request): WithBody<UniqueSignalRequest>) -> JsonResult<UniqueSignalResponse> {
     let command = request.into_command()?;
     call.leader_only().await?;
+
+    // The spec is ignored while a job has the key.
+    if let Command::SignalByKey { unique, job: Some(spec), .. } = &command
+        && spec.names_a_group()
+        && call.http.node.with_state(|reading| reading.state().job_with_unique_key(unique).is_none())
+    {
+        let mut job = Ok(spec.clone());
+        Box::pin(call.reject_unknown_groups(vec![&mut job])).await?;
+        job?;
+    }
     call.check_level(&command)?;
 
     let committed = call.propose(command).await?;

@@ -10,11 +10,15 @@ use crate::http::{
     error::ApiError,
     request::{ApiRequest, headers, params, response::JsonResult},
 };
+use crate::unknown_groups;
 
 /// Submits one job or a batch.
 pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
     let submission = decode(&call).await?;
     let mut submission = unique_keys::expand_keys(&call, submission).await?;
+    if unknown_groups::depend_on_groups(&submission.jobs) {
+        Box::pin(call.reject_unknown_groups(submission.jobs.iter_mut().collect())).await?;
+    }
     set_default_tenants(&mut submission);
     set_default_policies(&mut submission);
     let submission = store_environments(&call, submission).await?;

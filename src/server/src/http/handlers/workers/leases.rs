@@ -26,7 +26,7 @@ use crate::http::{
         response::JsonResult,
     },
 };
-use crate::waiters::Offer;
+use crate::{unknown_groups, waiters::Offer};
 
 type CallResult = Result<LeaseState, Refusal>;
 
@@ -38,6 +38,11 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
         call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
     if call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true") {
         items.iter_mut().for_each(|item| item.keep_jobs());
+    }
+
+    let children = unknown_groups::children_to_check(&mut items);
+    if !children.is_empty() {
+        Box::pin(call.reject_unknown_groups(children)).await?;
     }
 
     // The holders are looked up before the proposal, which ends their leases.

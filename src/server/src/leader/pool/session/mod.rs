@@ -215,7 +215,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let items = if slots > 0 && self.holder.table().has_only_rejected_calls() {
             Vec::new()
         } else {
-            calls::take_lease_items(self.holder, self.options.read_spec)
+            calls::take_lease_items(&self.queue, self.holder, self.options.read_spec)
         };
 
         // The calls are taken first, because the pool prefetches only if none are left behind.

@@ -23,8 +23,6 @@ pub enum Purpose {
     Show,
     Logs,
     Wait,
-    /// A wait whose result must not depend on whether a job ends before it starts.
-    StrictWait,
     Rerun,
     Cancel,
     Retry,
@@ -94,15 +92,13 @@ impl Purpose {
             Self::Show | Self::Logs | Self::Rerun | Self::Delete => true,
             Self::Archive => status.is_final(),
             Self::Unhold => status == Status::Buried,
-            Self::Wait | Self::StrictWait | Self::Cancel | Self::Retry | Self::Hold | Self::Prioritize | Self::Edit => {
-                !status.is_final()
-            }
+            Self::Wait | Self::Cancel | Self::Retry | Self::Hold | Self::Prioritize | Self::Edit => !status.is_final(),
         }
     }
 
     /// Archiving never changes which jobs make up a batch, but a deletion must not reach further than its user expects.
     fn covers_archived_members(self) -> bool {
-        matches!(self, Self::Show | Self::Logs | Self::Wait | Self::StrictWait | Self::Rerun | Self::Retry)
+        matches!(self, Self::Show | Self::Logs | Self::Wait | Self::Rerun | Self::Retry)
     }
 
     /// Returns `None` if the name of a group means every job whose own groups name it.
@@ -188,11 +184,11 @@ impl Selection {
         }
     }
 
-    /// Returns the job that a strict wait judges even if it has finished. A key or a name stands for one piece of work,
+    /// Returns the job that a wait judges even if it has finished. A key or a name stands for one piece of work,
     /// whereas a wait for a queue only drains it.
     pub fn newest_match(&self, view: &StateView) -> Option<JobId> {
         let names_one_task = self.selector.unique.is_some() || self.selector.name.is_some();
-        if self.purpose != Purpose::StrictWait || !self.has_default_states || !names_one_task {
+        if self.purpose != Purpose::Wait || !self.has_default_states || !names_one_task {
             return None;
         }
 
@@ -221,7 +217,7 @@ impl Selection {
         }
         let selector = self.current_selector(view);
 
-        if self.has_default_states && matches!(self.purpose, Purpose::Retry | Purpose::StrictWait) {
+        if self.has_default_states && matches!(self.purpose, Purpose::Retry | Purpose::Wait) {
             let statuses = BTreeSet::from([Status::Error, Status::Canceled]);
             let failures = JobSelector { statuses, only_current: true, ..selector.clone() };
             (skipped.finished, skipped.is_partial) = self.count(view, &failures, |_, job| Some(job.id) != selected);
