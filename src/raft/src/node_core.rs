@@ -31,7 +31,7 @@ use crate::{
         wall_clock::ClockConsensus,
     },
     log::store::LogStore,
-    maintenance::member_health::LogEnds,
+    membership::member_health::LogEnds,
     membership::{
         admin_tickets::AdminTickets, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers,
         stop_requests::StopRequests,

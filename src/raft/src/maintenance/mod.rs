@@ -5,7 +5,6 @@ pub mod compaction;
 mod compaction_space;
 pub mod consistency_check;
 pub mod data_dir_check;
-pub mod member_health;
 pub mod stall_check;
 pub mod status_report;
 

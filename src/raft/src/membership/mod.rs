@@ -14,6 +14,7 @@ pub mod fence;
 pub mod identity_check;
 pub mod insecure_guard;
 pub mod joint_config;
+pub mod member_health;
 pub mod peer_identities;
 pub mod quorum;
 pub mod safe_shutdown;

@@ -253,7 +253,7 @@ impl Node {
             proposal_stats: handle::ProposalStats::default(),
             in_flight: EntryWindow::default(),
             followers,
-            log_ends: crate::maintenance::member_health::LogEnds::default(),
+            log_ends: crate::membership::member_health::LogEnds::default(),
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
             opened_at: Instant::now(),
