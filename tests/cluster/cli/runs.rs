@@ -54,7 +54,7 @@ fn edit_and_export_table_keep_each_rows_values() {
     );
     assert_eq!(bash_ok(&cluster, "raftq logs -g s --filter 'needs.ram_mb = 2'"), "=2\n");
     let again = "raftq list -g s --format csv -o params | raftq submit --dry-run --table - -- echo {flag}";
-    assert_eq!(bash_ok(&cluster, again), "echo --fast\necho =2\n");
+    assert!(bash(&cluster, again).stderr.contains("`'--fast` has an apostrophe that exports add"));
 
     let diverged = r#"raftq submit -g nan --wait --shell 'echo "{\"loss\": NaN}" > $RAFTQ_RESULT_FILE'"#;
     bash_ok(&cluster, diverged);

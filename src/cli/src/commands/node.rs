@@ -27,8 +27,8 @@ pub struct NodeArgs {
     /// Allow other machines to reach the cluster without TLS
     #[arg(help_heading = "Network", long)]
     insecure: bool,
-    /// Users of this machine that the node admits without a token: owner, group:NAME or everyone [default: owner for a
-    /// node that was created without a configuration file, otherwise everyone]
+    /// Users of this machine that the node admits without a token: owner, group:NAME or everyone [default: owner, or
+    /// everyone with --insecure]
     #[arg(help_heading = "Network", long, value_name = "WHO")]
     local_users: Option<String>,
     /// Highest feature level that this node allows. Pin the level while you might still downgrade [default: no limit]

@@ -6,7 +6,7 @@ use std::fmt::Write;
 
 use raftq_api::near;
 
-use super::shell_text::LITERAL_BRACES;
+use super::shell_text::{LITERAL_BRACES, outside_single_quotes};
 
 /// The prefix keeps a column such as `PATH` or `LD_PRELOAD` from changing how the command runs.
 pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
@@ -19,8 +19,24 @@ pub enum Segment<'t> {
     Column(usize),
 }
 
-/// Splits a text at its placeholders. Braces around anything but an exact column name are literal text.
+/// Splits an argument or a setting at its placeholders. `\{NAME}` is the literal text `{NAME}`.
 pub fn split<'t>(text: &'t str, columns: &[String]) -> Vec<Segment<'t>> {
+    let mut segments = Vec::new();
+    let mut end = 0;
+    for (start, name) in braced_names(text) {
+        let is_name = is_placeholder_like(name, columns) || columns.iter().any(|column| column == name);
+        if is_name && start > end && text[..start].ends_with('\\') {
+            segments.extend(split_shell_text(&text[end..start - 1], columns));
+            end = start + name.len() + "{}".len();
+            segments.push(Segment::Literal(&text[start..end]));
+        }
+    }
+    segments.extend(split_shell_text(&text[end..], columns));
+    segments
+}
+
+/// Like [`split`], but leaves backslashes to the shell.
+pub fn split_shell_text<'t>(text: &'t str, columns: &[String]) -> Vec<Segment<'t>> {
     let mut segments = Vec::new();
     let mut end = 0;
     for (start, name) in braced_names(text) {
@@ -35,7 +51,18 @@ pub fn split<'t>(text: &'t str, columns: &[String]) -> Vec<Segment<'t>> {
 
 /// Returns whether the text has a placeholder of one of these columns.
 pub fn has_placeholder(text: &str, columns: &[String]) -> bool {
-    split(text, columns).len() > 1
+    split(text, columns).iter().any(|segment| matches!(segment, Segment::Column(_)))
+}
+
+/// Returns whether braces enclose a single word, or a column with a format, as in `{lr:.2f}`.
+fn is_placeholder_like(name: &str, columns: &[String]) -> bool {
+    let word = name.trim();
+    let is_word = word.starts_with(|char: char| char.is_alphabetic() || char == '_')
+        && word.chars().all(|char| char.is_alphanumeric() || "_-".contains(char));
+    let has_format = |(stem, format): (&str, &str)| {
+        columns.iter().any(|column| column == stem) && !format.contains([' ', '{', '"', '\''])
+    };
+    is_word || word.split_once(':').is_some_and(has_format)
 }
 
 /// Returns the texts in braces that look like placeholders, but name no column. JSON, `${HOME}` and curl's `%{url}` do
@@ -51,11 +78,38 @@ pub fn unknown_names<'t>(text: &'t str, columns: &[String]) -> Vec<&'t str> {
     braced_names(text).filter(is_unknown).map(|(_, name)| name).collect()
 }
 
-/// Returns a warning for each single word in braces that names no column.
-pub fn unknown_name_warnings(text: &str, columns: &[String]) -> Vec<String> {
-    let words =
-        unknown_names(text, columns).into_iter().filter(|name| !name.is_empty() && name.chars().all(is_name_char));
-    words.map(|name| format!("the table has no column `{name}`, so `{{{name}}}` is used as written")).collect()
+/// Rejects a word in braces that names no column, because every row would get the same text.
+pub fn check_names(text: &str, columns: &[String]) -> Result<(), String> {
+    check_spelling(text, columns)?;
+    let is_unknown = |(start, name): &(usize, &str)| {
+        is_placeholder_like(name, columns) && !is_escaped(text, *start) && columns.iter().all(|column| column != name)
+    };
+    match braced_names(text).find(is_unknown) {
+        Some((_, name)) => Err(format!("`{{{name}}}` names no column. {LITERAL_BRACES}")),
+        None => Ok(()),
+    }
+}
+
+/// Like [`check_names`]. Single quotes hold the code of programs such as awk, so there only a misspelling is an error.
+pub fn check_shell_names(text: &str, columns: &[String]) -> Result<(), String> {
+    check_spelling(text, columns)?;
+    check_names(&outside_single_quotes(text), columns)
+}
+
+/// Returns whether the arguments of this command are code that needs words in braces.
+pub fn takes_braces(argv: &[String]) -> bool {
+    argv.first().is_some_and(|program| ["awk", "jq", "yq"].iter().any(|name| program.ends_with(name)))
+}
+
+/// Rejects `$NAME` for a column, which expands to nothing unless the text itself sets that variable.
+pub fn check_no_bare_variable(text: &str, column: &str) -> Result<(), String> {
+    let is_set = text
+        .split(|char: char| char.is_whitespace() || ";&|()".contains(char))
+        .any(|word| word.strip_prefix(column).is_some_and(|rest| rest.is_empty() || rest.starts_with('=')));
+    if is_set || required_variables(&outside_single_quotes(text), column).all(|name| name != column) {
+        return Ok(());
+    }
+    Err(format!("nothing sets `${column}`; write {{{column}}} for the column, or ${{{column}:-}} for a variable"))
 }
 
 /// Rejects braces around a word that resembles a column.
@@ -71,8 +125,9 @@ pub fn check_spelling(text: &str, columns: &[String]) -> Result<(), String> {
 
 /// Rejects a placeholder in shell text in which none is replaced.
 pub fn check_no_placeholder(text: &str, columns: &[String]) -> Result<(), String> {
-    let is_placeholder =
-        |(start, name): &(usize, &str)| !is_escaped(text, *start) && columns.iter().any(|column| column == name);
+    let is_placeholder = |(start, name): &(usize, &str)| {
+        !text[..*start].ends_with(['$', '%', '\\']) && columns.iter().any(|column| column == name)
+    };
     let Some((_, name)) = braced_names(text).find(is_placeholder) else { return Ok(()) };
     let variable = variable_name(name);
     Err(format!("`{{{name}}}` is not replaced in this shell text; write \"${variable}\". {LITERAL_BRACES}"))
@@ -80,15 +135,15 @@ pub fn check_no_placeholder(text: &str, columns: &[String]) -> Result<(), String
 
 /// Rejects shell text that expands a column's variable that is not among the `known` ones.
 pub fn check_variables(text: &str, known: &[String]) -> Result<(), String> {
-    let Some(name) = required_variables(text).find(|name| known.iter().all(|known| known != name)) else {
-        return Ok(());
-    };
+    let is_unknown = |name: &&str| *name != VARIABLE_PREFIX && known.iter().all(|known| known != name);
+    let Some(name) = required_variables(text, VARIABLE_PREFIX).find(is_unknown) else { return Ok(()) };
     let suggestion = suggestion(name, known);
     Err(format!("no column sets the variable `{name}`, so write `${{{name}:-}}` if it is optional{suggestion}"))
 }
 
+/// Also recognizes the syntax of `${HOME}`, curl's `%{url}`, and Git's `HEAD^{tree}` and `@{upstream}`.
 fn is_escaped(text: &str, brace: usize) -> bool {
-    text[..brace].ends_with(['$', '%', '\\'])
+    text[..brace].ends_with(['$', '%', '^', '@', '\\'])
 }
 
 /// Returns whether the text has this variable's name.
@@ -96,13 +151,13 @@ pub fn has_word(text: &str, variable: &str) -> bool {
     text.split(|char| !is_name_char(char)).any(|word| word == variable)
 }
 
-/// Returns the columns' variables that shell text expands without a default: `$NAME` or `${NAME}`.
-fn required_variables(text: &str) -> impl Iterator<Item = &str> {
-    text.match_indices(VARIABLE_PREFIX).filter_map(|(start, _)| {
+/// Returns the variables with this prefix that shell text expands without a default: `$NAME` or `${NAME}`.
+fn required_variables<'t>(text: &'t str, prefix: &str) -> impl Iterator<Item = &'t str> {
+    text.match_indices(prefix).filter_map(|(start, _)| {
         let (before, rest) = text.split_at(start);
         let (name, after) = rest.split_at(rest.find(|char| !is_name_char(char)).unwrap_or(rest.len()));
         let is_expanded = before.ends_with('$') || before.ends_with("${") && after.starts_with('}');
-        (is_expanded && name != VARIABLE_PREFIX).then_some(name)
+        is_expanded.then_some(name)
     })
 }
 
@@ -177,6 +232,17 @@ mod tests {
     fn variable_name_of_any_column_is_valid_in_a_shell() {
         for (column, suffix) in [("PATH", "PATH"), ("lr", "lr"), ("size (MB)", "size__MB_"), ("α=", "u03b1_")] {
             assert_eq!(variable_name(column), format!("RAFTQ_PARAM_{suffix}"));
+        }
+    }
+
+    #[test]
+    fn check_shell_names_allows_braces_only_in_code() {
+        let columns = ["file".to_owned()];
+        for text in ["jq '{name}' in | awk '{print}' # {note}", "python3 <<END\nprint(f\"{total}\")\nEND"] {
+            assert_eq!(check_shell_names(text, &columns), Ok(()));
+        }
+        for text in ["jq '{name}' in > {out}", "cat '{flie}'"] {
+            assert!(check_shell_names(text, &columns).is_err(), "{text}");
         }
     }
 

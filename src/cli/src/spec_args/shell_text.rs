@@ -7,12 +7,16 @@
 use super::placeholders::{self, SHELLS, Segment, variable_name};
 
 /// Ends each message that rejects braces.
-pub const LITERAL_BRACES: &str = r"For literal braces, write \{NAME} in shell text, or {''NAME} inside single quotes";
+pub const LITERAL_BRACES: &str =
+    r#"For literal braces, write \{NAME}, or inside the quotes of shell text, {''NAME} or {""NAME}"#;
 
 /// Syntax that has its own rules for quotes, or that evaluates a value as arithmetic.
 const UNSUPPORTED_SYNTAX: [&str; 6] = ["`", "<<", "((", "[[", "$[", "$'"];
-/// Commands that parse their arguments again.
-const EVALUATING_COMMANDS: [&str; 3] = ["eval", "let", "ssh"];
+/// Builtins that parse their arguments again, as `ssh` does.
+const EVALUATING_BUILTINS: [&str; 2] = ["eval", "let"];
+/// The words that can precede a builtin, besides assignments.
+const COMMAND_PREFIXES: [&str; 12] =
+    ["if", "then", "elif", "else", "while", "until", "do", "time", "command", "builtin", "!", "{"];
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Enclosure {
@@ -39,7 +43,7 @@ pub fn reference_columns(text: &str, columns: &[String]) -> Result<String, Strin
     let mut tracker = QuoteTracker { unsupported: evaluating_command(text), ..QuoteTracker::default() };
     let mut rewritten = String::new();
 
-    for segment in placeholders::split(text, columns) {
+    for segment in placeholders::split_shell_text(text, columns) {
         let part = match segment {
             Segment::Literal(literal) => literal.to_owned(),
             Segment::Column(column) => tracker.reference(text, &columns[column])?,
@@ -48,6 +52,17 @@ pub fn reference_columns(text: &str, columns: &[String]) -> Result<String, Strin
         rewritten.push_str(&part);
     }
     Ok(rewritten)
+}
+
+/// Returns the text without its comments, its parts in single quotes, and everything from its first here-document on.
+pub fn outside_single_quotes(text: &str) -> String {
+    let mut tracker = QuoteTracker::default();
+    let commands = text.split_once("<<").map_or(text, |(before, _)| before);
+    let is_outside = |char: &char| {
+        tracker.read(char.encode_utf8(&mut [0; 4]));
+        *char == '\'' || !matches!(tracker.open.last(), Some(Enclosure::SingleQuotes | Enclosure::Comment))
+    };
+    commands.chars().filter(is_outside).collect()
 }
 
 fn evaluating_command(text: &str) -> Option<&'static str> {
@@ -60,7 +75,12 @@ fn evaluating_command(text: &str) -> Option<&'static str> {
     let nested_case = Some("case").filter(|name| text.contains("$(") && has_word(name));
     let expanded_trap =
         words.windows(2).any(|pair| pair[0] == "trap" && pair[1].starts_with(['"', '{'])).then_some("trap");
-    EVALUATING_COMMANDS.into_iter().find(has_word).or(nested_shell).or(nested_case).or(expanded_trap)
+    let programs = text.split(|char| ";&|()\n".contains(char)).filter_map(|command| {
+        command.split_whitespace().find(|word| !COMMAND_PREFIXES.contains(word) && !word.contains(['=', '<', '>']))
+    });
+    let programs: Vec<&str> = programs.collect();
+    let builtin = EVALUATING_BUILTINS.into_iter().find(|name| programs.contains(name));
+    builtin.or(Some("ssh").filter(has_word)).or(nested_shell).or(nested_case).or(expanded_trap)
 }
 
 impl QuoteTracker {
@@ -140,6 +160,8 @@ mod tests {
         const VALUE: &str = "a  * 'b' \"c\" $(echo d) `echo e`; \\";
         for (text, expected) in [
             ("trap 'true' EXIT; printf '<%s>' {v}.bam", "<V.bam>"),
+            ("printf '<%s>' --mode eval {v}", "<--mode><eval><V>"),
+            (r#"printf '<%s>' "{""v}" {v}"#, "<{v}><V>"),
             (r#"printf '<%s>' "it's {v}" \"{v}"#, "<it's V><\"V>"),
             (r#"printf '<%s>' "$(printf %s {v} "({v})") {v}""#, "<V(V) V>"),
             ("# it's {v}\n(printf '<%s>' '[[$' {v})", "<[[$><V>"),
@@ -162,6 +184,7 @@ mod tests {
             "cat <<END\n{v}\nEND",
             "echo ${x:{v}}",
             "eval ls {v}",
+            "if true; then A=1 eval ls {v}; fi",
             "trap \"ls {v}\" EXIT",
             "ssh host ls {v}",
             "run $RAFTQ_PARAM_v > {v}.log",

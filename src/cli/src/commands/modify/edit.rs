@@ -144,7 +144,6 @@ async fn edit_rows(
     let selection =
         if has_default_states { target.selection.with_statuses(&JobStatus::LIVE) } else { target.selection.clone() };
     let jobs = resolve_selector::read_jobs(context, &selection, &[Field::Id, Field::Index, Field::Params]).await?;
-    patch.warnings(&jobs).iter().for_each(|warning| context.output.note(warning));
     let Some(patches) = patch.fill(&jobs).map_err(CliError::usage)? else { return Ok(None) };
     let ids: Vec<u64> = patches.keys().map(|id| id.0).collect();
     if target.dry_run || ids.is_empty() {

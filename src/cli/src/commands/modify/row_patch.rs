@@ -40,16 +40,6 @@ impl RowPatch {
         filled.iter().chain(&shell).any(|text| text.contains('{') || text.contains("%a"))
     }
 
-    pub fn warnings(&self, jobs: &[JobRecord]) -> BTreeSet<String> {
-        let columns = all_columns(jobs);
-        let (filled, _) = self.texts();
-        let mut warnings = BTreeSet::new();
-        if filled.iter().any(|text| has_placeholder(text, &columns)) {
-            warnings.extend(filled.iter().flat_map(|text| placeholders::unknown_name_warnings(text, &columns)));
-        }
-        warnings
-    }
-
     /// Returns the patch of each job, or `None` if nothing differs between them. Braces are ordinary text if no job has
     /// parameters.
     pub fn fill(&self, jobs: &[JobRecord]) -> Result<Option<BTreeMap<JobId, EditRequest>>, String> {
@@ -90,10 +80,11 @@ impl RowPatch {
         let (filled, shell) = self.texts();
         let variables: Vec<String> = columns.iter().map(|column| placeholders::variable_name(column)).collect();
         for text in &shell {
+            placeholders::check_shell_names(text, columns)?;
             placeholders::check_no_placeholder(text, columns)?;
             placeholders::check_variables(text, &variables)?;
         }
-        filled.iter().chain(&shell).try_for_each(|text| placeholders::check_spelling(text, columns))
+        filled.iter().try_for_each(|text| placeholders::check_names(text, columns))
     }
 
     fn fill_for(&self, job: &Parameters, columns: &[String]) -> Result<EditRequest, String> {

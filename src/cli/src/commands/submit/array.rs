@@ -2,6 +2,10 @@
 
 use std::str::FromStr;
 
+use raftq_api::Spec;
+
+use crate::{error::CliError, spec_args::SpecTemplate};
+
 /// Bounds the memory for the indexes and for the IDs of the jobs.
 const INDEXES_MAX: u64 = 1_000_000;
 
@@ -38,6 +42,18 @@ impl FromStr for ArrayIndexes {
     }
 }
 
+/// Rejects `{index}`, with which all jobs would get the same text.
+pub fn template(spec: Spec) -> Result<SpecTemplate, CliError> {
+    let paths = [&spec.shell, &spec.stdout_file, &spec.stderr_file].into_iter().flatten();
+    let has_index = |text: &String| text.match_indices("{index}").any(|(at, _)| !text[..at].ends_with(['$', '\\']));
+    if spec.argv.iter().flatten().chain(paths).any(has_index) {
+        return Err(CliError::usage(
+            r"an array does not replace `{index}`; write $RAFTQ_INDEX in --shell, %a in --stdout and --stderr, or \{index} in --shell for literal braces",
+        ));
+    }
+    Ok(SpecTemplate::grouped(spec, "array"))
+}
+
 /// Returns the first index, the last index and the step.
 fn parse_range(text: &str) -> Option<(u64, u64, u64)> {
     let (range, step) = text.split_once(':').unwrap_or((text, "1"));
@@ -58,6 +74,13 @@ mod tests {
             assert_eq!(text.parse(), Ok(ArrayIndexes(indexes)), "{text}");
         }
         assert_eq!("1-1000000".parse().map(|ArrayIndexes(indexes)| indexes.len()), Ok(1_000_000));
+    }
+
+    #[test]
+    fn use_placeholder_for_index_fails() {
+        let spec = |text: &str| Spec { shell: Some(text.into()), ..Spec::default() };
+        assert!(template(spec("touch out/{index}")).is_err());
+        assert!(template(spec("index=1; touch out/${index}")).is_ok());
     }
 
     #[test]

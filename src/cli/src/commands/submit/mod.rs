@@ -162,7 +162,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             JobList::Commands { input: InputFile::open(&file)?, template: Box::new(spec_args.into_template()?) }
         }
         (.., Some(indexes), _) => {
-            JobList::Array { indexes, template: Box::new(SpecTemplate::grouped(spec_args.into_spec()?, "array")) }
+            JobList::Array { indexes, template: Box::new(array::template(spec_args.into_spec()?)?) }
         }
         (.., Some(file)) => {
             let input = InputFile::open(&file)?;

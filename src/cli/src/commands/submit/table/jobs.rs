@@ -1,7 +1,7 @@
 //! Builds the spec of each row of a table.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
@@ -236,12 +236,9 @@ impl TableJobs {
         Ok(spec)
     }
 
-    /// Returns hints about the file, and about words in braces, which programs such as `jq` need as they are.
-    pub fn warnings(&self) -> Vec<String> {
-        let columns = &self.table.columns;
-        let hints: BTreeSet<String> =
-            self.filled_texts().flat_map(|text| placeholders::unknown_name_warnings(text, columns)).collect();
-        self.table.warnings.iter().cloned().chain(hints).collect()
+    /// Returns hints about the file.
+    pub fn warnings(&self) -> &[String] {
+        &self.table.warnings
     }
 
     /// Rejects a command that has placeholders, but would receive none of the table's values.
@@ -256,8 +253,8 @@ impl TableJobs {
         let more = if columns.len() > COLUMNS_LISTED_MAX { " and more" } else { "" };
         let hint = match placeholders::suggestion(name, columns) {
             suggestion if !suggestion.is_empty() => suggestion,
-            _ => "; start the table with a row of column names and use them as in `{file}`, or use --shell to keep \
-                  the braces"
+            _ => "; start the table with a row of column names and use them as in `{file}`, or write \\{NAME} for \
+                  literal braces"
                 .to_owned(),
         };
         Err(CliError::usage(format!(

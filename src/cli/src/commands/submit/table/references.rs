@@ -9,12 +9,14 @@ impl TableJobs {
         if self.table.columns.is_empty() {
             return Ok(());
         }
-        for text in self.filled_texts().chain(self.shell_text()) {
-            placeholders::check_spelling(text, &self.table.columns)?;
+        let code = self.template.spec.argv.as_deref().filter(|argv| placeholders::takes_braces(argv));
+        for text in self.filled_texts() {
+            let is_code = code.is_some_and(|argv| argv.iter().any(|word| word == text));
+            let check = if is_code { placeholders::check_spelling } else { placeholders::check_names };
+            check(text, &self.table.columns)?;
         }
         self.check_shell_text()?;
         self.check_labels()?;
-        self.check_output_files()?;
         self.check_short_rows()
     }
 
@@ -23,6 +25,7 @@ impl TableJobs {
         let spec = &self.template.spec;
         let columns = &self.table.columns;
 
+        placeholders::check_shell_names(text, columns)?;
         // The placeholders of `--shell` have been replaced.
         if spec.shell.is_none() {
             placeholders::check_no_placeholder(text, columns)?;
@@ -30,6 +33,10 @@ impl TableJobs {
 
         let mut known: Vec<String> = columns.iter().map(|column| variable_name(column)).collect();
         known.extend(spec.env.iter().flatten().map(|(name, _)| name.clone()));
+        // The job may inherit a variable such as `HOME`, or read any variable from its file.
+        let is_unset =
+            |name: &&String| spec.env_file.is_none() && !known.contains(name) && std::env::var_os(name).is_none();
+        columns.iter().filter(is_unset).try_for_each(|column| placeholders::check_no_bare_variable(text, column))?;
         placeholders::check_variables(text, &known)
     }
 
@@ -44,20 +51,6 @@ impl TableJobs {
             )),
             None => Ok(()),
         }
-    }
-
-    /// A program can need braces in its arguments, but these paths are only for raftq.
-    fn check_output_files(&self) -> Result<(), String> {
-        let spec = &self.template.spec;
-        for path in spec.stdout_file.iter().chain(&spec.stderr_file) {
-            if let Some(name) = placeholders::unknown_names(path, &self.table.columns).first() {
-                return Err(format!(
-                    "`{{{name}}}` names no column, so rows would share the file {path}; for literal braces, redirect \
-                     the output in --shell"
-                ));
-            }
-        }
-        Ok(())
     }
 
     /// A command that names no column reads the variables itself, so it can use any of them.

@@ -117,11 +117,11 @@ fn read_invalid_table_reports_the_line() {
 
 #[test]
 fn build_spec_substitutes_exact_column_names_once() {
-    let flags = "--cwd /srv/{a} -n n{a} -e E={b} --stdout o-%a-%j-{b} -- ./run --a={a} {b} {} {epoch} {{a}}";
+    let flags = r"--cwd /srv/{a} -n n{a} -e E={b} --stdout o-%a-%j-{b} -- ./run --a={a} {b} {} '\{epoch}\{a}' {{a}}";
 
     let spec = specs("a,b\n1,5% {a}\n", flags).remove(0);
 
-    assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{epoch}", "{1}"]));
+    assert_eq!(spec["argv"], json!(["./run", "--a=1", "5% {a}", "{}", "{epoch}{a}", "{1}"]));
     assert_eq!(spec["cwd"], "/srv/1");
     assert_eq!(spec["name"], "n1");
     assert_eq!(spec["stdout_file"], "o-1-%j-5%% {a}");
@@ -161,12 +161,10 @@ fn derive_keys_ignores_order_and_separates_identical_rows() {
 
 #[test]
 fn check_table_reports_ignored_and_unconverted_text() {
-    for (text, flags, part) in [
-        ("lr\n1\n", "-- ./run {lr} {epoch}", "no column `epoch`, so `{epoch}` is used as written"),
-        ("lr;n\n0,1;2\n", "-- ./run", "decimal commas"),
-        (",lr\n0,1\n", "-- ./run", "ignored column 1"),
-    ] {
-        let warnings = jobs(text, flags).warnings();
+    for (text, flags, part) in
+        [("lr;n\n0,1;2\n", "-- ./run", "decimal commas"), (",lr\n0,1\n", "-- ./run", "ignored column 1")]
+    {
+        let warnings = jobs(text, flags).warnings().to_vec();
         assert!(matches!(&*warnings, [warning] if warning.contains(part)), "{flags}: {warnings:?}");
     }
 }
@@ -179,7 +177,11 @@ fn use_table_with_intended_braces_or_unused_gaps_succeeds() {
         ("lr,n\n1,\n", "-- ./run {n}"),
         ("\"1\",\"2\"\n3,4\n", "-- ./run"),
         ("lr\n1\n", r"--shell 'run {lr} \{lr} \{LR} ${RAFTQ_PARAM_seed:-1}; env | grep RAFTQ_PARAM_'"),
-        ("lr\n1\n", "-e RAFTQ_PARAM_seed=1 -- bash -c 'run $RAFTQ_PARAM_lr $RAFTQ_PARAM_seed ${lr}'"),
+        ("lr\n1\n", "-e RAFTQ_PARAM_seed=1 -- bash -c 'run $RAFTQ_PARAM_lr $RAFTQ_PARAM_seed ${lr:-}'"),
+        ("f\n1\n", "-- awk {print} {f}"),
+        ("f\n1\n", "-- git show {f} HEAD^{tree}"),
+        ("f\n1\n", "--shell 'f={f}; echo $f'"),
+        ("PATH\n1\n", "--shell 'echo {PATH} $PATH'"),
     ] {
         assert_eq!(jobs(text, flags).warnings(), [""; 0], "{flags}");
     }
@@ -206,6 +208,11 @@ fn use_table_that_does_not_fit_the_command_fails() {
         ("lr\n1\n", "-- bash -c 'run {lr}'", "\"$RAFTQ_PARAM_lr\""),
         ("lr\n1\n", "--shell 'run $RAFTQ_PARAM_LR'", "did you mean `RAFTQ_PARAM_lr`?"),
         ("lr\n1\n", "--stdout out-{seed} -- ./run {lr}", "`{seed}` names no column"),
+        ("f\n1\n", "-- cp {f} out/{name}.txt", "`{name}` names no column"),
+        ("f\n1\n", "--shell 'cat {f} > \"out/{name}.txt\"'", "`{name}` names no column"),
+        ("lr\n1\n", "-- ./run {lr} out-{lr:.2f}", "`{lr:.2f}` names no column"),
+        ("lr\n1\n", "--shell 'run {lr} > out-{ lr }'", "`{ lr }` names no column"),
+        ("lr\n1\n", "--shell 'run --lr ${lr}'", "nothing sets `$lr`"),
         ("lr\n1\n", "-g run-{lr} -- ./run", "share the name `run-{lr}`"),
         ("n,dir\n1,a\n2\n", "-- rm -r scratch/{dir}", "line 3 has no value for `dir`"),
         ("n,dir\n1\n", "--shell 'ls {dir}'", "line 2 has no value for `dir`"),
