@@ -55,8 +55,9 @@ pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
 /// The dotenv libraries always expand `$NAME`, which would silently shorten a password.
 fn parse_variables(text: &str) -> Result<Vec<(&str, String)>, String> {
     let mut variables: Vec<(&str, String)> = Vec::new();
-    for (number, line) in (1_u64..).zip(text.lines().flat_map(|line| line.split('\r'))) {
-        let line = line.trim();
+    let mut lines = (1_u64..).zip(text.lines().flat_map(|line| line.split('\r')));
+    while let Some((number, line)) = lines.next() {
+        let line = line.trim_start();
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
@@ -64,12 +65,15 @@ fn parse_variables(text: &str) -> Result<Vec<(&str, String)>, String> {
         let line = line.strip_prefix("export ").unwrap_or(line);
         let (name, value) = line.split_once('=').unwrap_or_default();
         let name = name.trim();
-        if name.is_empty() || name.contains(char::is_whitespace) || line.contains('\0') {
+        if name.is_empty() || name.contains(char::is_whitespace) || name.contains('\0') {
             return Err(format!("line {number} is not NAME=VALUE"));
         }
-        let value = parse_value(value).ok_or_else(|| {
+        let value = parse_value(value, lines.by_ref().map(|(_, line)| line)).ok_or_else(|| {
             format!("line {number} has an unclosed quote or text after the closing one; put the whole value in quotes")
         })?;
+        if value.contains('\0') {
+            return Err(format!("line {number} has a NUL character"));
+        }
 
         variables.retain(|(other, _)| *other != name);
         variables.push((name, value));
@@ -77,13 +81,19 @@ fn parse_variables(text: &str) -> Result<Vec<(&str, String)>, String> {
     Ok(variables)
 }
 
-fn parse_value(text: &str) -> Option<String> {
+/// A value in quotes can continue on the following lines.
+fn parse_value<'a>(text: &'a str, mut following: impl Iterator<Item = &'a str>) -> Option<String> {
     let mut chars = text.trim_start().chars();
     let Some(quote @ ('"' | '\'')) = chars.next() else { return Some(without_comment(text).to_owned()) };
 
     let mut value = String::new();
     loop {
-        match chars.next()? {
+        let Some(next) = chars.next() else {
+            chars = following.next()?.chars();
+            value.push('\n');
+            continue;
+        };
+        match next {
             char if char == quote => return without_comment(chars.as_str()).is_empty().then_some(value),
             '\\' if quote == '"' && chars.as_str().starts_with(['"', '\\', '$', '`']) => value.extend(chars.next()),
             char => value.push(char),
@@ -119,8 +129,14 @@ mod tests {
             (r#""a\\b\n""#, r"a\b\n"),
             (r"'a\\b\'", r"a\\b\"),
         ] {
-            assert_eq!(parse_value(text).as_deref(), Some(expected), "{text}");
+            assert_eq!(parse_value(text, std::iter::empty()).as_deref(), Some(expected), "{text}");
         }
+    }
+
+    #[test]
+    fn parse_quoted_value_of_several_lines_keeps_them() {
+        let variables = parse_variables("KEY=\"BEGIN \r\n# a=b\r\n\r\nEND\"\r\nB=1 \r\n").unwrap();
+        assert_eq!(variables, [("KEY", "BEGIN \n# a=b\n\nEND".to_owned()), ("B", "1".to_owned())]);
     }
 
     #[test]
