@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import functools
 import math
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
@@ -188,6 +188,8 @@ def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: A
         (Mapping[UUID, Sequence[Optional[date]]], {ID: [None, date(2026, 1, 2)]}),
         (dict[int, UUID], {1: ID}),
         (dict[int, int], {7: 3}),
+        (Counter[str], Counter("abb")),
+        (OrderedDict[str, UUID], OrderedDict(b=ID, a=ID)),
         (Size, Size.LARGE),
         (tuple[int], (1,)),
         (frozenset[str], frozenset("abc")),

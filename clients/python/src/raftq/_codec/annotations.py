@@ -24,7 +24,11 @@ from .records import Dataclass, Field, Record
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 #: These qualifiers are matched by name, because `typing_extensions` has its own versions.
 QUALIFIERS = ("Annotated", "Final", "Required", "NotRequired", "ReadOnly")
-MAPPINGS = (dict, collections.abc.Mapping, collections.abc.MutableMapping)
+#: The class to build for each kind of mapping.
+MAPPINGS: dict[Any, type] = {
+    **{kind: kind for kind in (dict, collections.Counter, collections.OrderedDict)},
+    **dict.fromkeys((collections.abc.Mapping, collections.abc.MutableMapping), dict),
+}
 #: The class to build for each kind of collection.
 COLLECTIONS: dict[Any, Callable[[list[Any]], Any]] = {
     **{kind: kind for kind in (list, tuple, set, frozenset, collections.deque)},
@@ -96,7 +100,8 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
     if origin in COLLECTIONS:
         return Items(select(arguments[0]) if arguments else Untyped(), origin, COLLECTIONS[origin])
     if origin in MAPPINGS:
-        return Dictionary(*map(select, arguments)) if len(arguments) == 2 else Dictionary(Untyped(), Untyped())
+        key, item = [*map(select, arguments), Untyped(), Untyped()][:2]
+        return Dictionary(key, item, MAPPINGS[origin])
     variables = dict(zip(getattr(origin, "__parameters__", ()), map(select, arguments)))
     return _for_class(origin, scope._replace(variables=variables))
 

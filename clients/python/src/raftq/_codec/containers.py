@@ -74,13 +74,15 @@ class FixedTuple(Converter):
 class Dictionary(Converter):
     """A mapping. A key whose JSON form is not a string, such as a number, is stored as the text of that form."""
 
-    def __init__(self, key: Converter, item: Converter) -> None:
+    def __init__(self, key: Converter, item: Converter, build: type) -> None:
         self._key = key
         self._item = item
+        self._build = build
 
     def encode(self, value: Any, encoding: Encoding) -> Any:
         if not isinstance(value, Mapping):
             raise Mismatch.expected("a mapping", value)
+        encoding.needs_annotation |= self._build is not dict
         data = {}
         unchanged_types = self._item.unchanged_types
         for key, item in value.items():
@@ -91,7 +93,8 @@ class Dictionary(Converter):
     def decode(self, data: Any) -> Any:
         if not isinstance(data, dict):
             raise Mismatch.expected("an object", data)
-        return {self._decode_key(key): at(f"[{key!r}]", self._item.decode, item) for key, item in data.items()}
+        items = {self._decode_key(key): at(f"[{key!r}]", self._item.decode, item) for key, item in data.items()}
+        return items if self._build is dict else self._build(items)
 
     def _encode_key(self, key: Any, encoding: Encoding) -> str:
         data = self._key.encode(key, encoding)
