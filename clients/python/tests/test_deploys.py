@@ -12,7 +12,7 @@ from conftest import Run, eventually
 from local_cluster import binary
 
 import raftq
-from raftq.functions.schedules import sync_schedules
+from raftq.functions.schedules import sync_in_background, sync_schedules
 from raftq.testing import Node
 from raftq.testing.node import _reserve_address
 from raftq.worker.error_text import SUMMARY_BYTES_MAX, summary_of
@@ -39,6 +39,7 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
     def schedules() -> list[str]:
         return [schedule["name"] for schedule in client.schedules() if schedule["name"] == "deployed"]
 
+    client.set_limit("other", max=1)
     first = 'cron="@yearly", limits=["deployed:50/s", "deployed:4", "other"]'
     assert deploy("first", first) == ["create schedule deployed", "create limit deployed"]
     assert client.request("GET", "/v1/schedules/deployed")["spec"]["ops"][0]["kind"] == "python:deployed"
@@ -54,6 +55,17 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
     sync_schedules(client, client.functions.schedules)
     assert schedules() == []
     assert "a deploy has removed its schedule" in caplog.text
+
+
+def test_worker_creates_schedule_once_its_limit_is_defined(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
+    client.task("limited", queue="limited", cron="@yearly", limits=["defined-later"])(lambda: None)
+    syncing = sync_in_background(client, client.functions.schedules)
+    eventually(lambda: "defined-later" in caplog.text)
+
+    client.set_limit("defined-later", max=1)
+    syncing.join(60)
+
+    assert "limited" in [schedule["name"] for schedule in client.schedules()]
 
 
 def test_deploy_after_a_failed_import_prunes_only_with_force(run: Run, client: raftq.Client, tmp_path: pathlib.Path) -> None:

@@ -38,7 +38,14 @@ pub(super) fn parse(texts: &[Box<str>]) -> Result<LimitGroups, Refusal> {
         match limit {
             Limit::Concurrency(max) => groups.limits.push((name.into(), max)),
             Limit::Rate(rate) => {
-                groups.rates.entry(name.into()).and_modify(|other| *other = other.within(rate)).or_insert(rate);
+                let other = groups.rates.get(name).copied().unwrap_or(rate);
+                // A group has one window, and a rate within both `5/s` and `1000/d` would be as low as `5/432s`.
+                let Some(stricter) = [other, rate].into_iter().find(|own| *own == other.within(rate)) else {
+                    let name = truncate_for_quote(name);
+                    let message = format!("the group '{name}' cannot have both {other} and {rate}; use two groups");
+                    return Err(Refusal::invalid("limits", message));
+                };
+                groups.rates.insert(name.into(), stricter);
                 if listed.insert(name) {
                     groups.limits.push((name.into(), None));
                 }
@@ -104,7 +111,7 @@ mod tests {
 
     #[test]
     fn parse_invalid_rate_fails() {
-        for texts in [&["a:0/s"][..], &["a:5/year"], &["a:x"]] {
+        for texts in [&["a:0/s"][..], &["a:5/year"], &["a:x"], &["a:5/s", "a:1000/d"]] {
             assert!(parsed(texts).is_err(), "{texts:?}");
         }
     }

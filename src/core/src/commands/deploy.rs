@@ -129,7 +129,8 @@ fn check_declared_schedule(
     context.view().authorize_new_job(&definition.spec.queue, None)?;
     context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken)?;
     check_owner(deploy, name, context.state.owners.of_schedule(name))?;
-    schedule::check(context, name, definition).map_err(|refusal| refusal.within(&format!("schedules.{name}")))
+    let limits = deploy.limits.keys().cloned().collect();
+    schedule::check(context, name, definition, &limits).map_err(|refusal| refusal.within(&format!("schedules.{name}")))
 }
 
 fn is_unchanged(context: &ApplyContext, old: &Schedule, old_spec: &Arc<Spec>, new: &Definition) -> bool {

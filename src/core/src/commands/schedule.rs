@@ -1,7 +1,7 @@
 //! Schedules, which submit jobs periodically. The leader decides when a slot is due (see
 //! [`raftq_types::schedule`]), and this module decides the slot's outcome when the entry is applied.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, Effect, ScheduleEvent, SubmitOutcome, Submitted},
@@ -18,7 +18,10 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::submit::{self, environment},
+    commands::{
+        admin::limit,
+        submit::{self, environment},
+    },
     context::{ApplyContext, notices},
     migrate::replay,
     rows::keys,
@@ -84,7 +87,7 @@ pub(super) fn put(
     if_absent: bool,
 ) -> Result<(), Refusal> {
     let old = context.state.schedules.all().get(name).cloned();
-    check(context, name, definition)?;
+    check(context, name, definition, &BTreeSet::new())?;
     if if_absent && old.is_some() {
         return Err(StateCause::ScheduleExists { name: (&**name).into() }.into());
     }
@@ -158,7 +161,13 @@ fn new_schedule(context: &ApplyContext, definition: &Definition) -> Schedule {
     }
 }
 
-pub(super) fn check(context: &ApplyContext, name: &str, definition: &Definition) -> Result<(), Refusal> {
+/// The same request defines the `planned_limits`.
+pub(super) fn check(
+    context: &ApplyContext,
+    name: &str,
+    definition: &Definition,
+    planned_limits: &BTreeSet<Arc<str>>,
+) -> Result<(), Refusal> {
     limits::check_name("name", name)?;
     match &definition.timing {
         Timing::Cron { expression, time_zone } => {
@@ -169,7 +178,9 @@ pub(super) fn check(context: &ApplyContext, name: &str, definition: &Definition)
             limits::check_range("every_ms", *ms, limits::SCHEDULE_EVERY_MS_MIN, limits::DELAY_MS_MAX)?;
         }
     }
-    check_spec(context, &definition.spec).map_err(|refusal| refusal.within("spec"))
+    check_spec(context, &definition.spec)
+        .and_then(|()| limit::check_defined(context.state, &definition.spec, planned_limits))
+        .map_err(|refusal| refusal.within("spec"))
 }
 
 fn check_spec(context: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {

@@ -2,11 +2,12 @@
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{CancelHow, Command, Deploy, LimitChange},
+    command::{CancelHow, Command, Definition, Deploy, LimitChange, ScheduleChange},
     deploy::DeclaredLimit,
     feature_level::FeatureLevel,
     ids::JobId,
     refusal::{FieldCause, Refusal},
+    schedule::{Missed, Overlap, Timing},
 };
 
 use super::{TestReplica, script_args};
@@ -69,6 +70,23 @@ fn submit_undefined_name_is_rejected_from_level_16() {
     for (level, expected) in [(15, vec![]), (16, vec![unknown("bd")])] {
         let mut replica = TestReplica::with_level(FeatureLevel(level));
         assert_eq!(submit(&mut replica, &["limits=db,db:2", "limits=db", "limits=db,bd"]), expected);
+    }
+}
+
+#[test]
+fn define_schedule_with_undefined_name_is_rejected_from_level_16() {
+    let rejected = CommandResponse::Refused(unknown("bd").within("spec"));
+    for (level, expected) in [(15, CommandResponse::Done), (16, rejected)] {
+        let definition = Box::new(Definition {
+            timing: Timing::Every { ms: 60_000 },
+            missed: Missed::Once,
+            overlap: Overlap::Allow,
+            whole_run: false,
+            paused: None,
+            spec: script_args::spec(&["limits=bd".to_owned()]).expect("a valid spec").into(),
+        });
+        let put = ScheduleChange::Put { name: "nightly".into(), definition, if_absent: false };
+        assert_eq!(run(&mut TestReplica::with_level(FeatureLevel(level)), Command::Schedule(put)), expected);
     }
 }
 

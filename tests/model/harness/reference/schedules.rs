@@ -65,6 +65,7 @@ impl Model {
     fn define(&mut self, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
         check_definition(definition)?;
         self.check_environment(&definition.spec).map_err(|_| invalid("spec.environment"))?;
+        self.check_limits(&definition.spec, &[]).map_err(|_| invalid("spec.limits"))?;
         let old = self.schedules.get(name);
         if old.is_some() && if_absent {
             return Err(conflict());

@@ -77,8 +77,9 @@ def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) 
 
 
 def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
-    """Creates or updates the schedules, retrying after transient errors."""
+    """Creates or updates the schedules, retrying after transient errors and until their limits are defined."""
     pause = threading.Event()
+    postponed: set[str] = set()
     forbidden: dict[str, list[str]] = {}
     while schedules:
         name, definition = next(iter(schedules.items()))
@@ -87,7 +88,13 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
         except Forbidden as error:
             forbidden.setdefault(str(error), []).append(name)
         except (Invalid, TooLarge, Unauthorized) as error:
-            log.error("cannot create or update the schedule for %s: %s", name, error)
+            if name not in postponed:
+                log.error("cannot create or update the schedule for %s: %s", name, error)
+            if error.details.get("cause") == "unknown_limit":
+                postponed.add(name)
+                schedules[name] = schedules.pop(name)  # The other schedules go first.
+                pause.wait(PAUSE_S)
+                continue
         except Error as error:
             log.info("cannot create the schedule for %s, retrying: %s", name, error)
             pause.wait(PAUSE_S)
