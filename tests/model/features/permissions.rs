@@ -76,6 +76,18 @@ fn token_with_tenant_overrides_the_tenant_of_submissions_edits_and_children() {
 }
 
 #[test]
+fn token_with_tenant_sets_it_while_tokens_are_not_required() {
+    let mut replica = Replica::new();
+    let bob = Client::new(&mut replica, "bob", Role::Submit, "*");
+    let edit = Box::new(TokenEdit { tenant: Some(Some("bobs".into())), ..TokenEdit::default() });
+    replica.accept(Command::Token(TokenChange::Edit { id: bob.id.clone(), edit }));
+
+    bob.submit(&mut replica, spec());
+
+    assert_eq!(replica.job(JobId(1)).shape.tenant.as_deref(), Some("bobs"));
+}
+
+#[test]
 fn delay_limit_by_worker_is_capped_by_the_policy() {
     for (policy, expected_ms) in [(None, 86_400_000), (Some(60_000), 60_000)] {
         let mut replica = Replica::new();

@@ -45,7 +45,13 @@ pub fn run_authorized(
     dispatch: impl FnOnce(&mut ApplyContext, &Command) -> CommandResponse,
 ) -> CommandResponse {
     let is_observed = match context.state.access.mode {
-        AuthMode::Off => return dispatch(context, command),
+        AuthMode::Off => {
+            let token = context.state.access.tokens.get(id).filter(|_| context.state.rules().keys_separate_work);
+            context.unchecked_token_tenant = token.and_then(|token| token.tenant.clone());
+            let response = dispatch(context, command);
+            context.unchecked_token_tenant = None;
+            return response;
+        }
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
@@ -246,7 +252,7 @@ impl RequestView<'_> {
 
 impl ApplyContext<'_> {
     pub fn token_tenant(&self) -> Option<&Arc<str>> {
-        self.rights.as_ref()?.token.tenant.as_ref()
+        self.rights.as_ref().map_or(&self.unchecked_token_tenant, |rights| &rights.token.tenant).as_ref()
     }
 
     /// Gives the spec the tenant that the request's token fixes, if any.

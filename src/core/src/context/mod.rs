@@ -73,6 +73,8 @@ pub struct ApplyContext<'a> {
     pub principal: Arc<str>,
     /// The permissions of the current request's token. `None` means unrestricted.
     pub rights: Option<RequestPermissions>,
+    /// The tenant of the current request's token while tokens are not checked.
+    unchecked_token_tenant: Option<Arc<str>>,
     budget: Budget<'a>,
     pub legacy_counters: EntryCounters,
     /// The template of the last created job, which the next job can usually reuse.
@@ -108,6 +110,7 @@ impl<'a> ApplyContext<'a> {
             leader_term: entry.leader_term,
             principal: Arc::from(""),
             rights: None,
+            unchecked_token_tenant: None,
             budget: Budget::new(entry),
             legacy_counters: EntryCounters::default(),
             last_template: None,

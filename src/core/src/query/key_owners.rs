@@ -31,7 +31,7 @@ impl KeyOwner {
         self.tenant.as_deref().filter(|_| self.tenant != self.user || is_fixed())
     }
 
-    fn has_tenant_of(&self, other: &Self, state: &State) -> bool {
+    pub fn has_tenant_of(&self, other: &Self, state: &State) -> bool {
         let [ours, theirs] = [self, other].map(|owner| owner.tenant.as_ref().or(owner.user.as_ref()));
         ours == theirs || self.explicit_tenant(state) == other.explicit_tenant(state)
     }

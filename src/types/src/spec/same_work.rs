@@ -32,7 +32,7 @@ impl Spec {
 
     /// Like [`Self::has_work_of`], for another user's spec. Variables never match, or a user could guess their values.
     pub fn has_public_work_of(&self, other: &Self) -> bool {
-        self.is_identified_by_key(other) || (!self.has_variables() && self.has_work_of(other))
+        self.has_work_of(other) && (self.is_identified_by_key(other) || !self.has_variables())
     }
 
     fn has_variables(&self) -> bool {

@@ -50,7 +50,7 @@ impl Model {
     pub(super) fn check_same_work(&self, id: JobId, new: &Spec, policy: OnConflict) -> Result<(), Refusal> {
         let job = &self.jobs[&id];
         let old = &job.spec;
-        let is_changed = old.ops.len() != new.ops.len() || (0..old.ops.len()).any(|op| is_op_changed(old, new, op));
+        let is_changed = is_work_changed(old, new);
         let has_secrets = new.environment.is_some() && !has_derived_key(new);
         let is_stuck = job.has_failed()
             && !matches!(policy, OnConflict::Keep | OnConflict::Replace)
@@ -61,6 +61,8 @@ impl Model {
             StateCause::KeyOfOtherKind { id }
         } else if (is_changed || has_secrets) && self.user_of(old) != self.user_of(new) {
             StateCause::KeyOfOtherUser { id }
+        } else if is_changed && self.explicit_tenant(old) != self.explicit_tenant(new) {
+            StateCause::KeyOfOtherTenant { id }
         } else if is_changed && is_stuck {
             StateCause::KeyOfFailedJob { id }
         } else {
@@ -70,7 +72,8 @@ impl Model {
     }
 
     pub(super) fn check_same_tenant_and_kind(&self, first: &Spec, new: &Spec) -> Result<(), Refusal> {
-        if self.is_other_tenant(first, new) || is_other_kind(first, new) {
+        let is_other_work = is_work_changed(first, new) && self.explicit_tenant(first) != self.explicit_tenant(new);
+        if self.is_other_tenant(first, new) || is_other_kind(first, new) || is_other_work {
             return Err(StateCause::KeyOfOtherLine.into());
         }
         Ok(())
@@ -108,6 +111,10 @@ fn is_other_kind(old: &Spec, new: &Spec) -> bool {
         kinds
     };
     !has_derived_key(new) && kinds(old) != kinds(new)
+}
+
+fn is_work_changed(old: &Spec, new: &Spec) -> bool {
+    old.ops.len() != new.ops.len() || (0..old.ops.len()).any(|op| is_op_changed(old, new, op))
 }
 
 fn is_op_changed(old: &Spec, new: &Spec, op: usize) -> bool {

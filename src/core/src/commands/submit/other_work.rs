@@ -91,6 +91,9 @@ pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: O
     }
 
     let is_changed = !matches(Spec::has_work_of);
+    if is_changed && !owner_of(context, spec).has_tenant_of(&KeyOwner::of_stored(&stored), context.state) {
+        return Err(StateCause::KeyOfOtherTenant { id }.into());
+    }
     let takes_spec = || {
         conflict::would_retry(context, holder, policy) && resubmitted_list::merged_spec(holder, &stored, spec).is_some()
     };
@@ -107,8 +110,12 @@ pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: O
 
 /// Like [`check_tenant`] and [`check_holder`], for a job that an earlier spec of the same submission will create.
 pub fn check_duplicate(context: &ApplyContext, first: &Spec, spec: &Spec) -> Result<(), Refusal> {
-    let is_other_work =
-        || !spec.has_kinds_of(first) || owner_of(context, spec).excludes(&owner_of(context, first), context.state);
+    let is_other_work = || {
+        let [ours, theirs] = [spec, first].map(|spec| owner_of(context, spec));
+        !spec.has_kinds_of(first)
+            || ours.excludes(&theirs, context.state)
+            || !ours.has_tenant_of(&theirs, context.state) && !spec.has_work_of(first)
+    };
     if context.state.rules().keys_separate_work && is_other_work() {
         return Err(StateCause::KeyOfOtherLine.into());
     }

@@ -57,6 +57,7 @@ async fn written_key_of_other_tenant_or_kind_is_rejected() {
     let others = [
         (with(&report, json!({ "tenant": "globex" })), "key_of_other_tenant"),
         (with(&report, json!({ "kind": "invoice" })), "key_of_other_kind"),
+        (json!({ "kind": "report", "unique": "monthly", "args": { "of": "house" } }), "key_of_other_tenant"),
     ];
     let assert_rejected = async |policy: &str| {
         for (other, expected) in &others {
@@ -65,8 +66,8 @@ async fn written_key_of_other_tenant_or_kind_is_rejected() {
         }
     };
 
-    let results = cluster.submit_json(&json!({ "jobs": [report, others[0].0, others[1].0] })).await;
-    assert_eq!([cause(&results[1]), cause(&results[2])], ["key_of_other_line"; 2]);
+    let results = cluster.submit_json(&json!({ "jobs": [report, others[0].0, others[1].0, others[2].0] })).await;
+    assert_eq!([1, 2, 3].map(|line| cause(&results[line])), ["key_of_other_line"; 3]);
     let id = results[0]["id"].number();
 
     for policy in ["keep", "retry_failed", "skip_succeeded", "add_if_failed", "replace"] {
