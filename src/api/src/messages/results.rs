@@ -4,6 +4,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::job_status::JobStatus;
+#[cfg(test)]
+use crate::openapi::schema;
 use crate::{JobId, JobState, MaybeKnown};
 
 /// A part of a list of results.
@@ -19,11 +21,11 @@ pub struct ResultPage {
     pub next: Option<String>,
     /// Whether the list is that of a group that does not exist. Omitted if false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub unknown_group: bool,
     /// Whether the list is that of a batch without any members, not even hidden ones. Omitted if false.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub empty_batch: bool,
 }
 

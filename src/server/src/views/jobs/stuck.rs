@@ -92,7 +92,7 @@ impl Search {
         match self.verdicts.get(&next).copied() {
             None => self.visit(state, next),
             Some(Verdict::CanProceed) => {
-                self.verdicts.extend(self.path.drain(..).map(|job| (job.id, Verdict::CanProceed)))
+                self.verdicts.extend(self.path.drain(..).map(|job| (job.id, Verdict::CanProceed)));
             }
             Some(Verdict::Open) => drop(job.unexamined.pop()),
             Some(Verdict::Stuck(cause)) => {
