@@ -57,6 +57,9 @@ func (c Config) withDefaults() Config {
 	if c.Token == "" && c.TokenFile == "" {
 		c.Token, c.TokenFile = os.Getenv("RAFTQ_TOKEN"), os.Getenv("RAFTQ_TOKEN_FILE")
 	}
+	if c.Token == "" && c.TokenFile == "" {
+		c.TokenFile = os.Getenv("RAFTQ_JOB_TOKEN_FILE")
+	}
 	c.CAFile = cmp.Or(c.CAFile, os.Getenv("RAFTQ_CA"))
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Logger = cmp.Or(c.Logger, slog.Default())

@@ -99,6 +99,10 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 		return nil, err
 	}
 
+	if err := checkRunningJob(ctx); err != nil {
+		return nil, err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
 	submits := c.submits
@@ -127,9 +131,21 @@ func runningJob(ctx context.Context) string {
 	return ""
 }
 
+// checkRunningJob rejects a subprocess that has the time of a schedule's run, but not the run's job.
+func checkRunningJob(ctx context.Context) error {
+	if os.Getenv("RAFTQ_SCHEDULED_AT") == "" || runningJob(ctx) != "" {
+		return nil
+	}
+	return newError(ErrInvalid, "cannot submit: RAFTQ_SCHEDULED_AT is set without RAFTQ_JOB_ID, so the jobs would belong to "+
+		"no run; pass the ID of the running job in RAFTQ_JOB_ID, or use `raftq schedule backfill`")
+}
+
 func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
 	if len(batch.Jobs) == 0 {
 		return nil, nil
+	}
+	if err := checkRunningJob(ctx); err != nil {
+		return nil, err
 	}
 	body, err := encodeBatch(batch)
 	if err != nil {

@@ -39,6 +39,21 @@ func TestNewClient_InvalidConfig_ReturnsErrInvalid(t *testing.T) {
 	}
 }
 
+func TestCall_InsideAJob_SendsItsCredentialUnlessATokenIsSet(t *testing.T) {
+	var authorization atomic.Value
+	t.Setenv("RAFTQ_JOB_TOKEN_FILE", writeFile(t, filepath.Join(t.TempDir(), "token"), "job"))
+	t.Setenv("RAFTQ_SERVER", serve(t, func(_ http.ResponseWriter, r *http.Request) {
+		authorization.Store(r.Header.Get("Authorization"))
+	}))
+
+	for token, wantHeader := range map[string]string{"": "Bearer job", "own": "Bearer own"} {
+		t.Setenv("RAFTQ_TOKEN", token)
+		e := newEnvironment(t, raftq.Config{Timeout: patience})
+		assertIs(t, e.client.Do(e.ctx, "GET", "/v1/auth", nil, nil), nil)
+		assertEqual(t, authorization.Load(), any(wantHeader))
+	}
+}
+
 func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
 	var authorization atomic.Value
 	path := writeFile(t, filepath.Join(t.TempDir(), "token"), "one\n")

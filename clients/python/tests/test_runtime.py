@@ -304,7 +304,7 @@ def test_failed_job_from_a_thread_or_subprocess_fails_the_run(app: App, queue: s
     tasks.client.remove_schedule(queue)
 
 
-def test_subprocess_of_a_scheduled_job_has_its_id_and_time_but_the_next_has_neither(app: App, queue: str) -> None:
+def test_subprocess_of_a_scheduled_job_has_its_id_and_time_but_the_next_has_only_its_id(app: App, queue: str) -> None:
     tasks = app.load(NIGHTLY)
     app.start()
     tasks.client.set_schedule(queue, tasks.exported.spec(), cron="@yearly")
@@ -314,8 +314,17 @@ def test_subprocess_of_a_scheduled_job_has_its_id_and_time_but_the_next_has_neit
     job_id, time = job.result
     assert job_id == str(job.id)
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", time)
-    assert tasks.exported.delay().get(60) == []
+    unscheduled = tasks.exported.delay()
+    assert unscheduled.get(60) == [str(unscheduled.id)]
     tasks.client.remove_schedule(queue)
+
+
+def test_submit_with_time_of_a_run_but_no_job_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFTQ_SCHEDULED_AT", "2020-01-01T00:00:00Z")
+    monkeypatch.delenv("RAFTQ_JOB_ID", raising=False)
+
+    with pytest.raises(ValueError, match="would belong to no run"):
+        raftq.Client("127.0.0.1:1").submit(sleep=0)
 
 
 def test_scheduled_job_that_submits_from_a_pool_warns_once_with_threads(app: App, queue: str) -> None:

@@ -150,6 +150,9 @@ def test_explicit_token_comes_first_then_the_file_then_the_variable(
         return mock.requests[-1].headers.get("authorization")
 
     assert shown() is None
+    (tmp_path / "job").write_text("job")
+    monkeypatch.setenv("RAFTQ_JOB_TOKEN_FILE", str(tmp_path / "job"))
+    assert shown() == "Bearer job"
     monkeypatch.setenv("RAFTQ_TOKEN", "one")
     assert shown() == "Bearer one"
     (tmp_path / "token").write_text("two\n")

@@ -26,6 +26,13 @@ test("resolve_explicit_token_overrides_the_token_file_variable", () => {
   assert.equal(new TokenSource(config).current(), "explicit");
 });
 
+test("resolve_job_credential_is_the_last_source_of_a_token", () => {
+  const job = { RAFTQ_JOB_TOKEN_FILE: "/job" };
+  assert.equal(resolveConfig({}, job).tokenFile, "/job");
+  assert.equal(resolveConfig({}, { ...job, RAFTQ_TOKEN: "own" }).tokenFile, undefined);
+  assert.equal(resolveConfig({}, { ...job, RAFTQ_TOKEN_FILE: "/own" }).tokenFile, "/own");
+});
+
 test("resolve_bad_option_is_invalid", () => {
   const servers = ["", "a", "a:0", "a:70000", "ftp://a:1", "a:1/path"].map((server) => ({ servers: server }));
   for (const options of [...servers, { ca: "ca.pem" }, { caFile: "/missing" }, { server: "a:1" }]) {

@@ -90,8 +90,9 @@ impl ClientBuilder {
 
 impl TokenSource {
     fn from_env() -> Option<Self> {
-        let file = variable("RAFTQ_TOKEN_FILE").map(|path| Self::File(path.into()));
-        file.or_else(|| text_variable("RAFTQ_TOKEN").map(Self::Text))
+        let file = |name: &str| variable(name).map(|path| Self::File(path.into()));
+        let explicit = file("RAFTQ_TOKEN_FILE").or_else(|| text_variable("RAFTQ_TOKEN").map(Self::Text));
+        explicit.or_else(|| file("RAFTQ_JOB_TOKEN_FILE"))
     }
 
     fn read(&self) -> Result<Secret, ClientError> {

@@ -57,6 +57,8 @@ pub struct Call {
     /// Sent as a header that only the node which handles the call needs.
     output_bytes: Option<String>,
     keeps_jobs: bool,
+    credential_key: Option<String>,
+    switches_user: bool,
     parent_job: Option<u64>,
     time_zone: Option<String>,
     range: Option<String>,
@@ -89,6 +91,8 @@ impl Call {
             is_persistent: false,
             output_bytes: None,
             keeps_jobs: false,
+            credential_key: None,
+            switches_user: false,
             parent_job: None,
             time_zone: None,
             range: None,
@@ -150,6 +154,12 @@ impl Call {
     pub fn keeping_jobs(mut self) -> Self {
         self.keeps_jobs = true;
         self
+    }
+
+    /// Offers the key that signs the credentials of the claimed commands, and tells whether they run as another user.
+    #[doc(hidden)]
+    pub fn with_credential_key(self, key: &[u8; 32], switches_user: bool) -> Self {
+        Self { credential_key: Some(raftq_common::token::format_public_key(key)), switches_user, ..self }
     }
 
     /// Retries on other nodes if a node does not know the path, because some nodes are older during an upgrade.
@@ -276,6 +286,12 @@ impl Call {
         }
         if self.keeps_jobs {
             request = request.header("raftq-keep-jobs", "true");
+        }
+        if let Some(key) = &self.credential_key {
+            request = request.header("raftq-credential-key", key);
+        }
+        if self.switches_user {
+            request = request.header("raftq-switches-user", "true");
         }
         if let Some(id) = self.parent_job {
             request = request.header("raftq-parent-job", id);

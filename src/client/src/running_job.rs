@@ -1,5 +1,9 @@
 //! Identifies the job that submits other jobs, so that the callbacks of its batch also wait for them.
 
+use raftq_types::runner::LOST_RUN;
+
+use crate::ClientError;
+
 tokio::task_local! {
     /// The ID of the job whose handler is running.
     pub(crate) static RUNNING_JOB: u64;
@@ -8,4 +12,14 @@ tokio::task_local! {
 /// Returns the job of the current handler, or else the job whose command runs this process.
 pub(crate) fn current() -> Option<u64> {
     RUNNING_JOB.try_with(|id| *id).ok().or_else(|| std::env::var("RAFTQ_JOB_ID").ok()?.parse().ok())
+}
+
+/// Like [`current`], but fails in a subprocess that has a run's time without its job.
+pub(crate) fn submitter() -> Result<Option<u64>, ClientError> {
+    match current() {
+        None if std::env::var_os("RAFTQ_SCHEDULED_AT").is_some_and(|time| !time.is_empty()) => {
+            Err(ClientError::Usage(LOST_RUN.to_owned()))
+        }
+        job => Ok(job),
+    }
 }

@@ -7,10 +7,22 @@
 //! A token contains only `a-z`, `2-7` and `_`, so that a double click selects all of it. The prefix and checksum let
 //! secret scanners detect leaked tokens reliably. The ID is public. The cluster stores only a digest of the secret, so
 //! a token cannot be recovered from the cluster's data or from a backup.
+//!
+//! A job's credential has a signature in place of the secret and the checksum:
+//!
+//! ```text
+//!   raftq_job-<job>-<lease>_<86 characters: an Ed25519 signature of the ID>
+//! ```
 
-use ring::digest::{SHA256, digest};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use ring::{
+    digest::{SHA256, digest},
+    signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey},
+};
 
 const PREFIX: &str = "raftq_";
+const JOB_PREFIX: &str = "raftq_job-";
+const SIGNATURE_CHARS: usize = 86;
 const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 const ID_CHARS: usize = 8;
 /// 260 random bits.
@@ -25,6 +37,9 @@ pub struct Secret {
     text: Box<str>,
 }
 
+/// Signs the credentials of one worker's commands. It exists only in that process's memory.
+pub struct SigningKey(Ed25519KeyPair);
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoSecret {
     #[error("invalid token: expected the prefix {PREFIX}")]
@@ -33,6 +48,8 @@ pub enum NoSecret {
     Length(usize),
     #[error("invalid token: the checksum does not match; copy the token again")]
     Checksum,
+    #[error("invalid token: the job's credential is damaged")]
+    JobCredential,
 }
 
 impl Secret {
@@ -53,6 +70,10 @@ impl Secret {
         if !text.starts_with(PREFIX) {
             return Err(NoSecret::Other);
         }
+        if let Some((_, signature)) = text.strip_prefix(JOB_PREFIX).and_then(|rest| rest.split_once('_')) {
+            let is_whole = signature.len() == SIGNATURE_CHARS && text.bytes().all(|byte| byte.is_ascii_graphic());
+            return if is_whole { Ok(Self { text: text.into() }) } else { Err(NoSecret::JobCredential) };
+        }
         if text.len() != CHARS || !text.is_ascii() {
             return Err(NoSecret::Length(text.chars().count()));
         }
@@ -65,7 +86,16 @@ impl Secret {
 
     /// Returns the token's public ID.
     pub fn id(&self) -> &str {
-        &self.text[PREFIX.len()..PREFIX.len() + ID_CHARS]
+        match self.text[PREFIX.len()..].split_once('_') {
+            Some((id, _)) if self.text.starts_with(JOB_PREFIX) => id,
+            _ => &self.text[PREFIX.len()..PREFIX.len() + ID_CHARS],
+        }
+    }
+
+    /// Returns whether this is a job's credential that the owner of `public_key` has issued.
+    pub fn is_signed_by(&self, public_key: &[u8; 32]) -> bool {
+        let signature = URL_SAFE_NO_PAD.decode(&self.text[PREFIX.len() + self.id().len() + 1..]).unwrap_or_default();
+        UnparsedPublicKey::new(&ED25519, public_key).verify(self.id().as_bytes(), &signature).is_ok()
     }
 
     /// Returns the SHA-256 digest of the secret, which the cluster stores.
@@ -90,6 +120,29 @@ impl Secret {
     pub fn reveal(&self) -> &str {
         &self.text
     }
+}
+
+impl SigningKey {
+    pub fn draw() -> Self {
+        Self(Ed25519KeyPair::from_seed_unchecked(&rand::random::<[u8; 32]>()).expect("any 32 bytes are a seed"))
+    }
+
+    pub fn public_key(&self) -> [u8; 32] {
+        self.0.public_key().as_ref().try_into().expect("an Ed25519 public key has 32 bytes")
+    }
+
+    /// Issues the credential with this ID, which names a job's lease.
+    pub fn sign(&self, id: &str) -> Secret {
+        Secret { text: format!("{PREFIX}{id}_{}", URL_SAFE_NO_PAD.encode(self.0.sign(id.as_bytes()))).into() }
+    }
+}
+
+pub fn format_public_key(key: &[u8; 32]) -> String {
+    URL_SAFE_NO_PAD.encode(key)
+}
+
+pub fn parse_public_key(text: &[u8]) -> Option<[u8; 32]> {
+    URL_SAFE_NO_PAD.decode(text).ok()?.try_into().ok()
 }
 
 impl std::fmt::Debug for Secret {
@@ -129,6 +182,20 @@ mod tests {
             let mistyped = String::from_utf8(mistyped).unwrap();
             assert_eq!(Secret::parse(&mistyped), Err(NoSecret::Checksum), "{at}");
         }
+    }
+
+    #[test]
+    fn job_credential_is_valid_only_for_its_key_and_id() {
+        let key = SigningKey::draw();
+        let credential = key.sign("job-7-12");
+        let for_other_lease = Secret::parse(&credential.reveal().replace("job-7-12", "job-7-13")).unwrap();
+
+        assert_eq!(Secret::parse(credential.reveal()), Ok(credential.clone()));
+        assert_eq!(format!("{credential:?}"), "Secret(job-7-12...)");
+        assert!(credential.is_signed_by(&key.public_key()));
+        assert!(!credential.is_signed_by(&SigningKey::draw().public_key()));
+        assert!(!for_other_lease.is_signed_by(&key.public_key()));
+        assert_eq!(Secret::parse(&credential.reveal()[..74]), Err(NoSecret::JobCredential));
     }
 
     #[test]

@@ -86,17 +86,19 @@ fn backfill_schedule_gives_each_run_its_time_and_its_batch() {
 }
 
 #[test]
-fn submit_with_key_and_time_but_no_job_warns_that_it_has_no_run() {
+fn submit_with_time_but_no_job_is_refused() {
     let cluster = Cluster::of_one();
-    let warns = |variables: &str, job: &str| {
-        let output = bash_ok(&cluster, &format!("printf 'id\\na\\n' | {variables} raftq submit -q idle {job} 2>&1"));
+    let is_refused = |variables: &str, job: &str| {
+        let line = format!("printf 'id\\na\\n' | {variables} raftq submit -q idle {job} 2>&1; echo exit $?");
+        let output = bash_ok(&cluster, &line);
+        assert_eq!(output.contains("belong to no run"), !output.ends_with("exit 0\n"), "{output}");
         output.contains("belong to no run")
     };
     let time = "RAFTQ_SCHEDULED_AT=2020-01-01T00:00:00Z";
 
-    for job in ["-g convert --table - --key id -- echo {id}", "-g publish --key publish -- true"] {
-        assert!(warns(time, job), "{job}");
-        assert!(!warns("", job), "{job}");
-        assert!(!warns(&format!("{time} RAFTQ_JOB_ID=1"), job), "{job}");
+    for job in ["-g convert --table - --key id -- echo {id}", "-g publish --key publish -- true", "-- true"] {
+        assert!(is_refused(time, job), "{job}");
+        assert!(!is_refused("", job), "{job}");
+        assert!(!is_refused(&format!("{time} RAFTQ_JOB_ID=1"), job), "{job}");
     }
 }

@@ -86,6 +86,7 @@ pub fn task(lease: u64, kind: &str, args: Value) -> Task {
         args: args.to_string(),
         environment: None,
         cluster: ClusterAccess { servers: "127.0.0.1:7401".into(), ca: None },
+        needs_credential: false,
         checkpoint: None,
         results: None,
         keep_output: false,

@@ -4,6 +4,7 @@ mod company_certificate;
 mod credentials;
 mod deployment;
 mod insecure;
+mod job_credentials;
 mod joined_workers;
 mod joining;
 mod local_users;

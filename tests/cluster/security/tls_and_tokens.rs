@@ -58,7 +58,7 @@ fn bench_and_drill_work_with_tls_and_token() {
 }
 
 #[test]
-fn commands_of_a_worker_get_no_token() {
+fn commands_never_get_their_workers_token() {
     let fixture = SecureCluster::start();
     let cluster = &fixture.cluster;
     let worker_token = save_token(

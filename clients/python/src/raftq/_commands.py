@@ -22,7 +22,7 @@ from .worker import log_setup
 #: The first address that a client tries by default.
 DEV_ADDRESS = "127.0.0.1:7401"
 #: These settings belong to another cluster.
-CLUSTER_VARIABLES = ("RAFTQ_CA", "RAFTQ_CREDENTIALS", "RAFTQ_TOKEN", "RAFTQ_TOKEN_FILE")
+CLUSTER_VARIABLES = ("RAFTQ_CA", "RAFTQ_CREDENTIALS", "RAFTQ_JOB_TOKEN_FILE", "RAFTQ_TOKEN", "RAFTQ_TOKEN_FILE")
 
 
 class DevNode(Node):

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import logging
 import os
-from collections.abc import Iterator, Mapping
+import sys
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import datetime
@@ -42,9 +44,10 @@ def identify(job_id: int, run_at: datetime | None, *, owns_process: bool) -> Ite
     inherited: dict[str, str | None] = {}
     if owns_process:
         _process.sole = job_id
-        # glibc never frees the values of a variable, so exporting the ID of every job would leak memory at the job rate.
+        inherited = {JOB_VARIABLE: os.environ.get(JOB_VARIABLE)}
+        _job_exporter()(job_id)
         if run_at is not None:
-            inherited = _export({JOB_VARIABLE: str(job_id), TIME_VARIABLE: run_at.strftime("%Y-%m-%dT%H:%M:%SZ")})
+            inherited |= _export({TIME_VARIABLE: run_at.strftime("%Y-%m-%dT%H:%M:%SZ")})
     elif run_at is not None:
         _process.scheduled.add(job_id)
 
@@ -55,6 +58,37 @@ def identify(job_id: int, run_at: datetime | None, *, owns_process: bool) -> Ite
             _process.sole = None
         _process.scheduled.discard(job_id)
         _export(inherited)
+
+
+@functools.cache
+def _job_exporter() -> Callable[[int], object]:
+    """Returns the function that sets a job's ID in the environment.
+
+    glibc never frees a value that `os.environ` has set, which would leak memory at the job rate. `putenv` reuses one buffer.
+    """
+
+    def export_by_copying(job_id: int) -> object:
+        return _export({JOB_VARIABLE: str(job_id)})
+
+    if sys.platform != "linux" or not isinstance(getattr(os.environ, "_data", None), dict):
+        return export_by_copying
+    try:
+        import ctypes  # noqa: PLC0415 - Only workers need this module, and some builds lack it.
+
+        putenv = ctypes.CDLL(None).putenv
+    except (ImportError, OSError, AttributeError):
+        return export_by_copying
+
+    name = JOB_VARIABLE.encode()
+    entry = ctypes.create_string_buffer(64)
+    variables: dict[bytes, bytes] = vars(os.environ)["_data"]
+
+    def export_in_place(job_id: int) -> object:
+        variables[name] = b"%d" % job_id
+        entry.value = b"%b=%d" % (name, job_id)
+        return putenv(entry)
+
+    return export_in_place
 
 
 def _export(variables: Mapping[str, str | None]) -> dict[str, str | None]:
@@ -80,4 +114,9 @@ def parent_header() -> str:
         )
 
     job_id = str(handled_job or os.environ.get(JOB_VARIABLE, ""))
+    if not job_id and os.environ.get(TIME_VARIABLE):
+        raise ValueError(
+            f"cannot submit: {TIME_VARIABLE} is set without {JOB_VARIABLE}, so the jobs would belong to no run; pass the ID of "
+            f"the running job in {JOB_VARIABLE}, or use `raftq schedule backfill`"
+        )
     return f"raftq-parent-job: {job_id}\r\n" if job_id.isascii() and job_id.isdigit() else ""

@@ -50,7 +50,8 @@ export function resolveConfig(options: ClientOptions, env: NodeJS.ProcessEnv = p
   const schemes = [first, ...others].map((server) => server.scheme);
   const token = options.token ?? variable("RAFTQ_TOKEN");
   const givenFile = options.tokenFile ?? (options.token === undefined ? variable("RAFTQ_TOKEN_FILE") : undefined);
-  const tokenFile = givenFile ?? (token === undefined ? stored?.tokenFile : undefined);
+  const fallbackFile = stored?.tokenFile ?? variable("RAFTQ_JOB_TOKEN_FILE");
+  const tokenFile = givenFile ?? (token === undefined ? fallbackFile : undefined);
   return {
     nodes: [first.node, ...others.map((server) => server.node)],
     tls: schemes.includes("https") || (ca !== undefined && !schemes.includes("http")),

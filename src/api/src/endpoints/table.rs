@@ -213,6 +213,11 @@ endpoints! {
         /// Claims jobs for a worker, optionally waiting until a job is available.
         ///
         /// The lease duration counts from when the claim was sent, plus `waited_ms`.
+        #[openapi(request_header(
+            "raftq-credential-key",
+            "The public key with which the worker signs the credentials of its commands."
+        ))]
+        #[openapi(request_header("raftq-switches-user", "`true` if the worker runs commands as another user."))]
         Claim = Post "/claim", Work, body: api::ClaimRequest => api::ClaimAnswer;
 
         /// Starts, touches, finishes, releases or buries jobs that a worker holds.

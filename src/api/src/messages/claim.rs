@@ -178,6 +178,7 @@ impl ClaimRequest {
             instance: self.worker.instance.unwrap_or(0),
             steps: self.steps || self.step_outcomes,
             step_outcomes: self.step_outcomes,
+            credential_key: None,
             gpu_ids: self.gpu_ids,
             gpu_jobs_only: self.gpu_jobs_only,
         })
@@ -289,6 +290,9 @@ pub struct ClaimedJob {
     /// The schedule that submitted the job. Absent for other jobs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Arc<str>>,
+    /// Whether the command needs a credential, signed with the claim's `raftq-credential-key`. Absent if false.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub needs_credential: bool,
 }
 
 /// The parts of the worker protocol that a cluster supports. An absent field means false.

@@ -84,6 +84,7 @@ impl Patch {
         new.environment = old.environment;
         new.batch_name.clone_from(&old.batch_name);
         new.submitted_by.clone_from(&old.submitted_by);
+        new.token.clone_from(&old.token);
         new.parent = old.parent;
         new.slot = old.slot;
         new.schedule.clone_from(&old.schedule);

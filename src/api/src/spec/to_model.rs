@@ -122,6 +122,7 @@ impl Spec {
             forced_user: None,
             revision: None,
             table: None,
+            token: None,
             schedule: None,
         })
     }

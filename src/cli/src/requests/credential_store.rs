@@ -32,8 +32,15 @@ pub fn apply(global_args: &mut GlobalArgs) -> Result<(), CliError> {
     Ok(())
 }
 
-/// Like [`apply`], but uses the admin socket of this machine's node unless the user has chosen an identity.
+/// Like [`apply`], but uses the running job's credential or the admin socket of this machine's node, unless the user
+/// has chosen an identity.
 pub fn apply_or_use_socket(global_args: &mut GlobalArgs) -> Result<(), CliError> {
+    // A login of the worker's user is not the choice of the job's submitter.
+    if let Some(file) = job_token_file(global_args) {
+        global_args.token_file = Some(file);
+        return Ok(());
+    }
+
     // The directory from `cluster init` is no choice, and it misses the rotations that others perform.
     let has_identity = global_args.credentials.is_some()
         || token_source::is_specified(global_args)
@@ -112,6 +119,15 @@ impl CredentialStore {
         let others = paths.iter().map(|path| CredentialsDir::new(path));
         std::iter::once(self.default_directory()).chain(others).filter(CredentialsDir::has_token).collect()
     }
+}
+
+/// Returns the running job's credential, unless the command has its own token or names another cluster.
+fn job_token_file(global_args: &GlobalArgs) -> Option<PathBuf> {
+    let file = std::env::var_os("RAFTQ_JOB_TOKEN_FILE")?;
+    let own_servers = std::env::var("RAFTQ_SERVER").ok()?;
+    let is_own_cluster = own_servers.split(',').any(|own| global_args.server.iter().any(|server| server == own));
+    let has_own_token = global_args.credentials.is_some() || token_source::is_specified(global_args);
+    (is_own_cluster && !has_own_token).then(|| file.into())
 }
 
 /// Returns whether the directory's token can go to these servers, which the user verifies with `ca`.

@@ -139,7 +139,15 @@ pub fn inherited_environment() -> Result<BTreeMap<String, String>, CliError> {
                 "cannot inherit the variable {shown}: it is not UTF-8; unset it, or pass the others with -e"
             )));
         };
-        exported.insert(name.to_owned(), value.to_owned());
+        exported
+            .insert(name.to_owned(), if name == "PATH" { without_worker_directory(value) } else { value.to_owned() });
     }
     Ok(exported)
+}
+
+/// Each worker process adds another directory, which would make the same submission look like different work.
+fn without_worker_directory(path: &str) -> String {
+    let entries =
+        path.split(':').filter(|entry| entry.rsplit('/').next() != Some(raftq_types::runner::PROGRAM_DIRECTORY));
+    entries.collect::<Vec<_>>().join(":")
 }

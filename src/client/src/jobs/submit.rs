@@ -150,7 +150,7 @@ impl Client {
     async fn submit_one(&self, job: NewJob) -> Result<SubmitReceipt, ClientError> {
         if job.can_merge() && self.inline().is_none() {
             let item = serde_json::to_vec(&job.into_spec()?).map_err(|error| encoding_error("the job", &error))?;
-            let sender = running_job::current();
+            let sender = running_job::submitter()?;
             let route = SubmitRoute { client: self.clone(), sender, batcher: self.shared.submissions.of(sender) };
             return batcher::send(&route, Bytes::from(item), None, self.deadline()).await;
         }
@@ -169,8 +169,8 @@ impl Client {
             return Ok(inline.submit(request, key.as_deref())?.into_iter().map(|id| id.map(receipt)).collect());
         }
 
-        let mut call =
-            self.endpoint(SubmitJobs).body(request).map_call(|call| call.sent_by_job(running_job::current()));
+        let sender = running_job::submitter()?;
+        let mut call = self.endpoint(SubmitJobs).body(request).map_call(|call| call.sent_by_job(sender));
         if let Some(key) = key {
             call = call.with_key(idempotency::plain_name(key));
         }

@@ -61,7 +61,7 @@ impl DryRun {
         rows: &dyn RowReader,
         request: &CommandRequest,
     ) -> Result<Vec<Result<Prediction, Refusal>>, Refusal> {
-        let (command, rights) = authorize::enforced_permissions(state, &request.command)?;
+        let (command, rights) = authorize::enforced_permissions(state, rows, &request.command)?;
         let view = RequestView {
             state,
             rows,
@@ -95,7 +95,7 @@ impl DryRun {
         rows: &dyn RowReader,
         request: &CommandRequest,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        let (command, rights) = authorize::enforced_permissions(state, &request.command)?;
+        let (command, rights) = authorize::enforced_permissions(state, rows, &request.command)?;
         let Command::Submit { jobs, .. } = command else { panic!("expected a submission") };
         let view = RequestView {
             state,

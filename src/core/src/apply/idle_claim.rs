@@ -17,7 +17,7 @@ impl State {
     /// Returns whether the request is a valid claim from queues that would receive no job, replay no response and
     /// change no reservation. The answer errs only toward false.
     pub fn is_idle_claim(&self, rows: &dyn RowReader, request: &CommandRequest, wall: WallMs) -> bool {
-        let Some(Command::Claim(claim)) = authorize::admitted_command(self, wall, &request.command) else {
+        let Some(Command::Claim(claim)) = authorize::admitted_command(self, rows, wall, &request.command) else {
             return false;
         };
         let ClaimTarget::Queues(queues) = &claim.wanted else { return false };

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
+    access::TokenId,
     applied::{CommandResponse, JobBrief},
     command::JobEdit,
     ids::{Index, JobId},
@@ -259,6 +260,10 @@ fn spec_to_store(context: &ApplyContext, old: &Spec, new: &Arc<Spec>) -> Arc<Spe
     stored.schedule.clone_from(&old.schedule);
     stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
     stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
+
+    // A job's credential acts as the job's user, so it never derives from a colleague's token.
+    let is_of_user = |token: &TokenId| context.state.access.can_act_as(token, old.submitted_by.as_deref());
+    stored.token = stored.token.take().filter(is_of_user).or_else(|| old.token.clone());
 
     // These apply only to a submission.
     stored.on_conflict = None;

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::{
-        AuthMode, Role, TokenId, TokenValidity,
+        AuthMode, Role, Token, TokenId, TokenValidity,
         denial::{ALL_QUEUES, Denial},
+        job_credential::JobLease,
         permissions::{AccessAction, check_action, check_queue_scope, check_role},
     },
     applied::CommandResponse,
@@ -24,7 +25,7 @@ use raftq_types::{
 use crate::{
     context::{ApplyContext, observe, permissions::RequestPermissions, view::RequestView},
     migrate::replay::pause_role,
-    rows::{WorkerRecord, keys},
+    rows::{RowReader, WorkerRecord, keys},
     state::State,
 };
 
@@ -44,7 +45,7 @@ pub fn run_authorized(
     command: &Command,
     dispatch: impl FnOnce(&mut ApplyContext, &Command) -> CommandResponse,
 ) -> CommandResponse {
-    let is_observed = match context.state.access.mode {
+    let is_observed = match mode_for(context.state, id) {
         AuthMode::Off => {
             let token = context.state.access.tokens.get(id).filter(|_| context.state.rules().keys_separate_work);
             context.unchecked_token_tenant = token.and_then(|token| token.tenant.clone());
@@ -56,7 +57,7 @@ pub fn run_authorized(
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
 
-    match token_permissions(context.state, context.wall(), id, command) {
+    match token_permissions(context.state, context.rows, context.wall(), id, command) {
         Ok(rights) => {
             context.rights = Some(if is_observed { rights.observe_only() } else { rights });
             let response = dispatch(context, command);
@@ -74,11 +75,16 @@ pub fn run_authorized(
 }
 
 /// Returns the command of an API request if [`run_authorized`] would run it without denying or observing anything.
-pub fn admitted_command<'a>(state: &State, wall: WallMs, request: &'a Command) -> Option<&'a Command> {
+pub fn admitted_command<'a>(
+    state: &State,
+    rows: &dyn RowReader,
+    wall: WallMs,
+    request: &'a Command,
+) -> Option<&'a Command> {
     match request {
         Command::Anonymous(command) => (state.access.mode != AuthMode::Require).then_some(command),
-        Command::As(_, command) if state.access.mode == AuthMode::Off => Some(command),
-        Command::As(token, command) => token_permissions(state, wall, token, command).is_ok().then_some(command),
+        Command::As(token, command) if mode_for(state, token) == AuthMode::Off => Some(command),
+        Command::As(token, command) => token_permissions(state, rows, wall, token, command).is_ok().then_some(command),
         command => Some(command),
     }
 }
@@ -86,13 +92,13 @@ pub fn admitted_command<'a>(state: &State, wall: WallMs, request: &'a Command) -
 /// Returns the command of an API request, and the permissions that [`run_authorized`] would enforce for it.
 pub fn enforced_permissions<'a>(
     state: &State,
+    rows: &dyn RowReader,
     request: &'a Command,
 ) -> Result<(&'a Command, Option<RequestPermissions>), Refusal> {
-    let is_enforced = !matches!(state.access.mode, AuthMode::Off | AuthMode::Observe);
     match request {
-        Command::As(token, command) if is_enforced => {
+        Command::As(token, command) if !matches!(mode_for(state, token), AuthMode::Off | AuthMode::Observe) => {
             let wall = state.counters.position.clocks.wall;
-            let rights = token_permissions(state, wall, token, command).map_err(Refusal::Denied)?;
+            let rights = token_permissions(state, rows, wall, token, command).map_err(Refusal::Denied)?;
             Ok((command, Some(rights)))
         }
         Command::As(_, command) | Command::Anonymous(command) => Ok((command, None)),
@@ -100,8 +106,26 @@ pub fn enforced_permissions<'a>(
     }
 }
 
-fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -> Result<RequestPermissions, Denial> {
-    let token = state.access.tokens.get(id).ok_or(Denial::Unknown)?;
+/// A job's credential is always enforced, because it can come from a local user that no node would otherwise admit.
+fn mode_for(state: &State, id: &str) -> AuthMode {
+    if JobLease::from_token_id(id).is_some() { AuthMode::Require } else { state.access.mode }
+}
+
+fn find_token(state: &State, rows: &dyn RowReader, wall: WallMs, id: &str) -> Result<Arc<Token>, Denial> {
+    match JobLease::from_token_id(id) {
+        Some(lease) => Ok(state.access.job_permissions(&state.job_identity(rows, lease)?, wall)?.token),
+        None => state.access.tokens.get(id).cloned().ok_or(Denial::Unknown),
+    }
+}
+
+fn token_permissions(
+    state: &State,
+    rows: &dyn RowReader,
+    wall: WallMs,
+    id: &str,
+    command: &Command,
+) -> Result<RequestPermissions, Denial> {
+    let token = find_token(state, rows, wall, id)?;
     match token.state_at(wall) {
         TokenValidity::Valid => {}
         // An expired token can still finish work that it started. Otherwise an overlooked expiration date could waste
@@ -115,14 +139,14 @@ fn token_permissions(state: &State, wall: WallMs, id: &str, command: &Command) -
     let action =
         if state.rules().operators_pause_queues { action } else { pause_role::required_action(command, action) };
     if enforces_cluster_scope(state, command) {
-        check_action(token, action)?;
+        check_action(&token, action)?;
     } else {
-        check_role(token, action)?;
+        check_role(&token, action)?;
     }
-    queues.iter().try_for_each(|queue| check_queue_scope(token, queue))?;
+    queues.iter().try_for_each(|queue| check_queue_scope(&token, queue))?;
 
     let only_own = !token.roles.allows(action.requirement().for_all_users);
-    Ok(RequestPermissions { token: Arc::clone(token), only_own, observed: None })
+    Ok(RequestPermissions { token, only_own, observed: None })
 }
 
 /// Returns whether cluster-wide commands require access to all queues. Before feature level 6, only archiving by age

@@ -8,6 +8,7 @@ pub mod deferred_children;
 pub mod demand;
 pub mod groups;
 pub(crate) mod holders;
+pub mod job_credentials;
 pub mod jobs;
 mod joined_workers;
 pub mod key_owners;

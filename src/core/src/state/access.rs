@@ -58,10 +58,21 @@ impl AccessState {
         combined.is_none_or(|(_, token)| token.reaches(queue))
     }
 
+    /// Returns whether the token belongs to the user or to a gateway.
+    pub fn can_act_as(&self, token: &str, user: Option<&str>) -> bool {
+        self.tokens.get(token).is_some_and(|token| token.speaks_for_others || Some(&*token.user) == user)
+    }
+
     /// Returns a synthetic token with the combined permissions of the user's tokens. Returns `None` if the user has no
     /// token and there is no gateway token, which means that the user's jobs predate required tokens or came from the
     /// admin socket.
     pub fn combined_token(&self, user: &str) -> Option<(TokenId, Token)> {
+        // Work continues after its token expires, but not after its token is revoked.
+        self.combine_tokens(user, |token| token.revoked_at.is_none())
+    }
+
+    /// Like [`Self::combined_token`], with the permissions of only the usable tokens.
+    pub(crate) fn combine_tokens(&self, user: &str, is_usable: impl Fn(&Token) -> bool) -> Option<(TokenId, Token)> {
         let (own, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|(_, token)| *token.user == *user);
         let user_tokens = if own.is_empty() {
             others.into_iter().filter(|(_, token)| token.speaks_for_others).collect()
@@ -73,8 +84,7 @@ impl AccessState {
         let id = TokenId::clone(id);
         let first = Token::clone(first);
 
-        // Work continues after its token expires, but not after its token is revoked.
-        let submits = |token: &&Arc<Token>| token.revoked_at.is_none() && token.roles.allows(Role::Submit);
+        let submits = |token: &&Arc<Token>| is_usable(token) && token.roles.allows(Role::Submit);
         let submitting: Vec<_> = user_tokens.into_iter().map(|(_, token)| token).filter(submits).collect();
         let queues = combined_scope(&submitting);
         let roles = Roles(submitting.iter().fold(0, |roles, token| roles | token.roles.0));

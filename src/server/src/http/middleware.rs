@@ -39,7 +39,7 @@ use tokio::time::Instant;
 
 use super::{
     HttpState,
-    auth::local_users::PROBE_ROUTES,
+    auth::{Credentials, local_users::PROBE_ROUTES},
     conn::{
         client_connection::{ActiveRequest, ClientConnection},
         disconnect::DisconnectWatcher,
@@ -157,7 +157,9 @@ impl MembersAudience {
 fn members_audience(http: &HttpState, caller: &mut DisconnectWatcher) -> MembersAudience {
     if caller.is_administrator() {
         MembersAudience::Nobody
-    } else if http.authenticator.access().mode == AuthMode::Require {
+    } else if http.authenticator.access().mode == AuthMode::Require
+        || caller.connection().is_some_and(|client| client.local_rejection().is_some())
+    {
         MembersAudience::TokenHolder(caller.watch_token())
     } else {
         MembersAudience::Anybody
@@ -169,6 +171,11 @@ fn local_user_rejection(http: &HttpState, client: Option<&ClientConnection>, req
     client?.local_rejection()?;
     let path = request.uri().path();
     if http.authenticator.access().mode == AuthMode::Require || PROBE_ROUTES.contains(&path) {
+        return None;
+    }
+    // Every route that is not public verifies a job's credential, and limits the request to its permissions.
+    let authorization = request.headers().get(header::AUTHORIZATION);
+    if authorization.is_some_and(|value| Credentials::from_header(value.as_bytes()).of_job().is_some()) {
         return None;
     }
 

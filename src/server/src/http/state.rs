@@ -249,8 +249,12 @@ impl HttpState {
         permission: Permission,
     ) -> Result<Principal, ApiError> {
         let summary = request_summary(context, permission);
-        let admitted =
-            self.authenticator.admit_after_sync(&self.node, &context.credentials, summary, context.deadline).await;
+        let admitted = match context.credentials.of_job() {
+            Some(credential) => self.admit_job(credential, permission, context.deadline).await,
+            None => {
+                self.authenticator.admit_after_sync(&self.node, &context.credentials, summary, context.deadline).await
+            }
+        };
         self.finish_admission(context, caller, permission, admitted)
     }
 

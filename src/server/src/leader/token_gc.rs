@@ -3,7 +3,8 @@
 //!
 //! A user's jobs are authorized against that user's tokens, even if the tokens are no longer valid
 //! ([`raftq_types::access`]). A user's last tokens are therefore retained while the user has live jobs or schedules. A
-//! gateway's last tokens are always retained, because they apply to users without tokens.
+//! gateway's last tokens are always retained, because they apply to users without tokens. So is the token that
+//! defined a schedule, because the credentials of its runs derive from that token.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +15,7 @@ use std::{
 use raftq_core::{
     State,
     query::jobs::LiveJobFilter,
-    rows::{RowKey, RowReader},
+    rows::{RowKey, RowReader, TypedRows, keys},
 };
 use raftq_types::{
     access::{Token, TokenId, TokenValidity},
@@ -50,7 +51,7 @@ async fn remove_stale_tokens<Q: QueueHandle>(queue: &Q) {
         return;
     }
     let busy = active_users(queue).await;
-    let ended = queue.with_state(|state, _| removable_tokens(state, &busy));
+    let ended = queue.with_state(|state, rows| removable_tokens(state, rows, &busy));
     if !ended.is_empty() {
         tracing::info!(count = ended.len(), "tokens that have ended are removed");
     }
@@ -83,7 +84,7 @@ fn submitter(rows: &dyn RowReader, id: JobId) -> Option<Box<str>> {
 }
 
 /// Returns the expired or revoked tokens to remove, oldest first.
-fn removable_tokens(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
+fn removable_tokens(state: &State, rows: &dyn RowReader, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
     let tokens = &state.access().tokens;
     let now = state.position().clocks.wall;
     let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
@@ -99,7 +100,11 @@ fn removable_tokens(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
     }
     let last: BTreeSet<&TokenId> = last.into_values().map(|(_, id)| id).collect();
 
-    let invalid = tokens.iter().filter(|(_, token)| token.state_at(now) != TokenValidity::Valid);
+    let schedules = state.schedules().all().keys().filter_map(|name| rows.read(keys::ScheduleSpec(name.clone())));
+    let of_schedules: BTreeSet<TokenId> = schedules.filter_map(|spec| spec.token.clone()).collect();
+
+    let invalid =
+        tokens.iter().filter(|(id, token)| token.state_at(now) != TokenValidity::Valid && !of_schedules.contains(*id));
     let is_needed = |token: &Token| token.speaks_for_others || busy.contains(&*token.user);
     let removable = invalid.filter(|(id, token)| !last.contains(id) || !is_needed(token));
     let mut removable: Vec<_> = removable.map(|(id, token)| (end(token), Arc::clone(id))).collect();

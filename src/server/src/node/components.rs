@@ -437,6 +437,7 @@ fn leader_config(
         write_result: raftq_api::result_value,
         kinds: raftq_worker::claimable_kinds(&config.commands.kinds).into_iter().map(Arc::from).collect(),
         exposes_the_node: config.commands.exposes_node_files(),
+        checks_local_users: config.admitted_users() != raftq_common::net::local_users::LocalUsers::Everyone,
         machine: runner.machine_capacity(),
         named_resources: resources.supplies,
         gpus: resources.gpus,

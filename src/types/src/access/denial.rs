@@ -39,6 +39,10 @@ pub enum Denial {
     OtherHolder,
     /// Tokens are required, and the request has none.
     Anonymous,
+    /// A job's credential was used outside its lease. Requires feature level 16, as does `SubmitterTokenEnded`.
+    LeaseEnded,
+    /// A job's credential was used after the token that submitted the job lost its access.
+    SubmitterTokenEnded,
 }
 
 impl Denial {
@@ -61,7 +65,12 @@ impl Denial {
 
     pub fn error_code(&self) -> ErrorCode {
         match self {
-            Self::Anonymous | Self::Unknown | Self::Expired { .. } | Self::Revoked { .. } => ErrorCode::Unauthorized,
+            Self::Anonymous
+            | Self::Unknown
+            | Self::Expired { .. }
+            | Self::Revoked { .. }
+            | Self::LeaseEnded
+            | Self::SubmitterTokenEnded => ErrorCode::Unauthorized,
             Self::Role { .. } | Self::Queue { .. } | Self::OtherSubmitter { .. } => ErrorCode::Forbidden,
             Self::OtherHolder => ErrorCode::StaleLease,
         }
@@ -78,6 +87,8 @@ impl Denial {
             Self::OtherSubmitter { .. } => "submitter",
             Self::OtherHolder => "holder",
             Self::Anonymous => "no_token",
+            Self::LeaseEnded => "lease_ended",
+            Self::SubmitterTokenEnded => "submitter_token",
         }
     }
 }

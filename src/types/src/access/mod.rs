@@ -10,6 +10,7 @@
 //! [`Command::As`]: crate::command::Command::As
 
 pub mod denial;
+pub mod job_credential;
 pub mod permissions;
 
 use std::sync::Arc;

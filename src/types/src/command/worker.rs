@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::receipt::Receipt;
 use super::workflow::{NewSteps, RunReport};
 use crate::{
+    access::job_credential::CredentialKey,
     codec::extension::extended_layout,
     ids::{JobId, LeaseId, Priority},
     job::{Json, LeaseEnd, Spec},
@@ -56,12 +57,15 @@ pub struct Claim {
     pub rivals: Vec<Claim>,
     /// Whether the worker supports step outcomes, which include abandoned steps and final runs.
     pub step_outcomes: bool,
+    /// See [`crate::job::LeaseOwner::credential_key`].
+    pub credential_key: Option<CredentialKey>,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
 } adds {
-    (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only, rivals, step_outcomes
+    (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only, rivals, step_outcomes,
+    credential_key
 });
 
 impl Claim {
@@ -88,6 +92,7 @@ impl Claim {
             gpu_jobs_only: false,
             rivals: Vec::new(),
             step_outcomes: false,
+            credential_key: None,
         }
     }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    access::job_credential::CredentialKey,
     codec::extension::extended_layout,
     ids::{ClusterMs, LeaseId},
     order::order_by,
@@ -89,11 +90,13 @@ pub struct LeaseOwner {
     pub instance: u64,
     /// Whether the claim declared support for step outcomes.
     pub step_outcomes: bool,
+    /// Present if the holder gives its commands credentials. Requires feature level 16.
+    pub credential_key: Option<CredentialKey>,
 }
 
-extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance, step_outcomes });
+extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance, step_outcomes, credential_key });
 
-order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance, step_outcomes);
+order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance, step_outcomes, credential_key);
 
 /// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -394,6 +394,12 @@ fn describe_denial(denial: &Denial) -> String {
             format!("job {id} belongs to another user; acting on other users' jobs requires the role operate")
         }
         Denial::OtherHolder => "another user's token holds this lease".to_owned(),
+        Denial::LeaseEnded => "a job's credential is valid only while its command runs; use a token".to_owned(),
+        Denial::SubmitterTokenEnded => {
+            "the token that submitted this job was revoked, has expired or can no longer submit; submit the job or \
+             define its schedule again with a valid token"
+                .to_owned()
+        }
         Denial::Anonymous => "this cluster requires a token; store your token with `raftq login`, or specify its file \
                               with --token-file or RAFTQ_TOKEN_FILE"
             .to_owned(),

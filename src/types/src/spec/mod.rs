@@ -13,6 +13,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    access::TokenId,
     codec::extension::extended_layout,
     ids::{JobId, Priority, WallMs},
     order::order_by,
@@ -346,6 +347,8 @@ pub struct Spec {
     pub revision: Option<u64>,
     /// `None` if the job is not a row without a key, or if its table has no name. Requires feature level 15.
     pub table: Option<SourceTable>,
+    /// The token that submitted the job or its ancestor, and that limits its credential. Requires feature level 16.
+    pub token: Option<TokenId>,
 }
 
 /// The table that has submitted a row. Only that table may correct the row.
@@ -360,7 +363,7 @@ extended_layout!(Spec {
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
     (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
-    revision, table
+    revision, table, token
 });
 
 impl Spec {
@@ -416,6 +419,7 @@ impl Spec {
             schedule: None,
             revision: None,
             table: None,
+            token: None,
         }
     }
 }

@@ -72,7 +72,13 @@ impl RemoteWorker<'_> {
             is_stale: false,
         });
         let call = self.context.client.endpoint(Claim).body(&request).waiting(wait).deadline(now + CLAIM_TIMEOUT);
+        let call = call.map_call(|call| self.offer_credentials(call));
         self.pending_claim = Some(Box::pin(async move { call.send().await }));
+    }
+
+    /// These are headers, which a node that does not support credentials ignores.
+    pub(super) fn offer_credentials(&self, call: raftq_client::Call) -> raftq_client::Call {
+        call.with_credential_key(&self.runner.credential_key(), self.runner.switches_user())
     }
 
     /// The first claim does not wait, because it takes no job.

@@ -386,7 +386,7 @@ impl<'a> RemoteWorker<'a> {
         let request = LeasesRequest { items, claim };
         let totals = self.live_output.take_totals();
         let call = self.context.client.endpoint(UpdateLeases).body(&request).deadline(now + REPORT_TIMEOUT);
-        let call = call.map_call(|call| call.with_output_bytes(totals).keeping_jobs());
+        let call = call.map_call(|call| self.offer_credentials(call.with_output_bytes(totals).keeping_jobs()));
         let sent_at = Boottime::now();
         self.pending_report =
             Some(Box::pin(async move { CompletedReport { sent_at, request, response: call.send().await } }));

@@ -39,6 +39,7 @@ pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, u
         args,
         environment: claimed.job.environment.as_deref().map(|environment| environment.get().to_owned()),
         cluster,
+        needs_credential: claimed.needs_credential,
         checkpoint: claimed.job.checkpoint.as_deref().map(|json| actions::checkpoint_to_bytes(json.get())),
         results: actions::encode_earlier_results(&claimed.job.results),
         keep_output: claimed.job.keep_output,

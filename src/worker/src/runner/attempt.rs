@@ -13,11 +13,12 @@ use std::{
 use nix::sys::statvfs::statvfs;
 use raftq_api::spec::exec_args::expand_file_name;
 use raftq_common::clock::boottime::Boottime;
-use raftq_types::fail_reason::NO_SPACE;
+use raftq_types::{access::job_credential::JobLease, fail_reason::NO_SPACE};
 use tokio::sync::oneshot;
 
 use super::{
     RunnerInner, Task,
+    cluster_access::write_credential,
     environment::CommandEnvironment,
     exec_args::{BuiltinOp, CommandLine, ExecOp, Shell},
     inherit_cwd::inherit_from_parent,
@@ -129,7 +130,7 @@ async fn execute(
     };
 
     let mut report = match exit {
-        Some(exit) => collect_report(shared, state, attribute_to_shutdown(shared, exit).await, scratch).await,
+        Some(exit) => collect_report(shared, task, state, attribute_to_shutdown(shared, exit).await, scratch).await,
         None => AttemptReport::failure(FailureReason::LostContact, "lost the connection to the supervisor"),
     };
     for child in &mut report.jobs {
@@ -229,7 +230,8 @@ async fn acquire_scratch(
     let checkpoint = task.checkpoint.clone();
     let results = task.results.clone();
     let script = script.map(str::to_owned);
-    let has_input_files = checkpoint.is_some() || results.is_some() || script.is_some();
+    let credential = task.needs_credential.then_some(JobLease { job: task.job, lease: task.lease });
+    let has_input_files = checkpoint.is_some() || results.is_some() || script.is_some() || credential.is_some();
     if !has_input_files
         && account.is_none()
         && let Some(idle) = shared.scratch_pool.take_idle()
@@ -238,8 +240,9 @@ async fn acquire_scratch(
     }
 
     let shared = shared.clone();
+    let ca = task.cluster.ca.clone();
     run_blocking(move || {
-        let scratch = match account {
+        let mut scratch = match account {
             Some(account) => shared.scratch_pool.create_for(account),
             None => shared.scratch_pool.take_idle().map_or_else(|| shared.scratch_pool.create(), Ok),
         }?;
@@ -253,6 +256,12 @@ async fn acquire_scratch(
         }
         if let Some(script) = script {
             fs::write(scratch.script_file(), script)?;
+        }
+        if let Some(lease) = credential {
+            write_credential(&scratch.token_file(), &shared.signing_key, lease)?;
+        }
+        if let Some(ca) = ca {
+            scratch.share_ca(&ca)?;
         }
 
         // Ownership changes last, so that it includes the input files.
@@ -300,6 +309,7 @@ struct CommandFiles {
 /// Builds the report from the files that the command wrote, and releases the directory.
 async fn collect_report(
     shared: &Arc<RunnerInner>,
+    task: &Task,
     state: &TaskState,
     exit: ExitReport,
     scratch: Arc<ScratchDir>,
@@ -307,7 +317,12 @@ async fn collect_report(
     let stopped = exit.stopped;
     let succeeded = exit.end == ExitKind::Exited(0) && stopped.is_none();
     let directory = scratch.clone();
+    let has_credential = task.needs_credential;
     let read_files = run_blocking(move || {
+        if has_credential {
+            // Most directories are then reusable. If this fails, the whole directory is removed.
+            drop(fs::remove_file(directory.token_file()));
+        }
         (!directory.is_reusable()).then(|| CommandFiles {
             checkpoint: directory.checkpoint(),
             results: if succeeded { directory.read_results() } else { Ok(ScratchResults::default()) },

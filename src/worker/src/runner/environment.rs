@@ -9,6 +9,8 @@
 //! 6. The op's `env_file`, which the supervisor reads, and then the op's `env`.
 //! 7. The variables that raftq sets, so that a job cannot impersonate another job or select another job's GPU.
 //!
+//! The resulting `PATH` also finds this process's `raftq`.
+//!
 //! Rejected alternative: pass on the entire environment. Commands would then see the worker's credentials, and
 //! environments would differ between machines by accident.
 
@@ -98,11 +100,15 @@ impl CommandEnvironment {
         variables.extend(host.passed.clone());
         variables.extend(scratch.owner().into_iter().flat_map(OsUser::login_env));
         variables.extend(exec.env.clone());
+        if let Some(directory) = &shared.program_directory {
+            directory.add_to(&mut variables);
+        }
 
         // The child reads `env_file` later, so it needs the names that take precedence over that file.
         let mut above_env_file: Vec<String> = exec.env.keys().cloned().collect();
         let files = scratch.variables().iter().cloned();
-        let reserved = raftq_variables(shared, task).into_iter().chain(files).map(|(name, value)| (name, Some(value)));
+        let reserved =
+            raftq_variables(shared, task, scratch).into_iter().chain(files).map(|(name, value)| (name, Some(value)));
         for (name, value) in reserved.chain(assignment.variables()) {
             above_env_file.push(name.to_owned());
             match value {
@@ -160,8 +166,12 @@ fn submitter_variables(task: &Task) -> Variables {
     })
 }
 
-fn raftq_variables(shared: &RunnerInner, task: &Task) -> Vec<(&'static str, String)> {
-    let ca = task.cluster.ca.as_ref().map(|path| ("RAFTQ_CA", path.to_string_lossy().into_owned()));
+fn raftq_variables(shared: &RunnerInner, task: &Task, scratch: &ScratchDir) -> Vec<(&'static str, String)> {
+    let ca = scratch.owner_ca().or(task.cluster.ca.as_deref());
+    let ca = ca.map(|path| ("RAFTQ_CA", path.to_string_lossy().into_owned()));
+    // `RAFTQ_TOKEN_FILE` would take precedence over a `RAFTQ_TOKEN` that the command sets itself.
+    let credential =
+        task.needs_credential.then(|| ("RAFTQ_JOB_TOKEN_FILE", scratch.token_file().to_string_lossy().into_owned()));
     let own = [
         ("RAFTQ_SERVER", task.cluster.servers.clone()),
         ("RAFTQ_JOB_ID", task.job.to_string()),
@@ -171,7 +181,7 @@ fn raftq_variables(shared: &RunnerInner, task: &Task) -> Vec<(&'static str, Stri
         (MARKER_VARIABLE, shared.marker.clone()),
     ];
     let scheduled_at = task.scheduled_at.and_then(raftq_calendar::format_utc).map(|at| ("RAFTQ_SCHEDULED_AT", at));
-    own.into_iter().chain(ca).chain(scheduled_at).collect()
+    own.into_iter().chain(ca).chain(credential).chain(scheduled_at).collect()
 }
 
 #[cfg(test)]

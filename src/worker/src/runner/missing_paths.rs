@@ -133,6 +133,7 @@ mod tests {
             args: args.into(),
             environment: Some(r#"{"PATH": "/no/bin:/bin"}"#.into()),
             cluster: ClusterAccess::default(),
+            needs_credential: false,
             checkpoint: None,
             results: None,
             keep_output: false,

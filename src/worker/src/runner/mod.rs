@@ -1,6 +1,7 @@
 //! The [`Runner`], which accepts tasks, runs them through the supervisor, and returns reports.
 
 mod attempt;
+mod cluster_access;
 pub(crate) mod environment;
 pub mod exec_args;
 mod inherit_cwd;
@@ -28,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic, task};
+use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic, task, token::SigningKey};
 use raftq_output::OutputStore;
 use raftq_types::ids::{JobId, LeaseId};
 use tokio::{
@@ -43,6 +44,7 @@ use super::{
     resources::ResourceAssignment,
     runner::{
         attempt::run_attempt,
+        cluster_access::ProgramDirectory,
         environment::HostEnvironment,
         report::AttemptReport,
         scratch::ScratchPool,
@@ -80,6 +82,8 @@ pub struct Task {
     /// replaces them.
     pub environment: Option<String>,
     pub cluster: ClusterAccess,
+    /// Whether the lease has [`Runner::credential_key`], so that the command gets a credential.
+    pub needs_credential: bool,
     /// The checkpoint of the previous attempt.
     pub checkpoint: Option<Vec<u8>>,
     /// The results of the earlier ops, as [`super::leases::actions::encode_earlier_results`] writes them. `None` for
@@ -145,6 +149,8 @@ pub(crate) struct RunnerInner {
     pub(crate) unanswered_pings: AtomicU32,
     pub(crate) scratch_pool: ScratchPool,
     pub(crate) host_env: HostEnvironment,
+    program_directory: Option<ProgramDirectory>,
+    signing_key: SigningKey,
     tasks: Mutex<HashMap<u64, Arc<TaskState>>>,
     /// The final tails of recent commands that wrote more than their reports hold, oldest first. These serve clients
     /// that follow the output.
@@ -167,6 +173,8 @@ impl Runner {
 
     /// Creates a runner whose connection to the supervisor is served by `link_runtime`.
     pub fn with_runtime(link_runtime: runtime::Handle, supervisor: SupervisorHandle) -> Self {
+        let program_directory = ProgramDirectory::create(supervisor.scratch_root(), &supervisor.options)
+            .inspect_err(|error| tracing::warn!(%error, "cannot put raftq on the PATH of commands"));
         let shared = Arc::new(RunnerInner {
             options: supervisor.options.clone(),
             marker: supervisor.marker.clone(),
@@ -175,6 +183,8 @@ impl Runner {
             unanswered_pings: AtomicU32::new(0),
             scratch_pool: ScratchPool::new(Arc::clone(&supervisor.directory)),
             host_env: HostEnvironment::capture(&supervisor.options.pass_env),
+            program_directory: program_directory.ok(),
+            signing_key: SigningKey::draw(),
             tasks: Mutex::default(),
             last_tails: Mutex::default(),
             running: watch::Sender::new(0),
@@ -204,6 +214,16 @@ impl Runner {
     /// Returns this machine's capacity for jobs.
     pub fn machine_capacity(&self) -> Capacity {
         Capacity::detect(&self.shared.options.scratch)
+    }
+
+    /// The public key that verifies the credentials of this runner's commands.
+    pub fn credential_key(&self) -> [u8; 32] {
+        self.shared.signing_key.public_key()
+    }
+
+    /// Whether commands run as another user than this process.
+    pub fn switches_user(&self) -> bool {
+        self.shared.options.users.always_switches_user()
     }
 
     /// This process's private directory on the scratch disk.

@@ -20,7 +20,7 @@ use raftq_common::encoding;
 use raftq_types::limits::CHECKPOINT_BYTES_MAX;
 use serde::de::IgnoredAny;
 
-use super::{jobs_file, scratch_root::ScratchRoot};
+use super::{cluster_access, jobs_file, scratch_root::ScratchRoot};
 use crate::sys::user::OsUser;
 
 /// Together with the kept output of both streams, these stay below the 2 MiB that a job may have in all
@@ -35,6 +35,8 @@ const JOBS: &str = "jobs";
 const CHECKPOINT: &str = "checkpoint";
 const RESULTS: &str = "results";
 const SCRIPT: &str = "script";
+const TOKEN: &str = "token";
+const CA: &str = "ca.pem";
 
 /// A runner's scratch directories, one for each concurrent attempt.
 pub struct ScratchPool {
@@ -49,6 +51,8 @@ pub struct ScratchDir {
     /// The directory's owner, if the command runs as another user.
     owner: Option<OsUser>,
     variables: [(&'static str, String); 4],
+    /// The CA file that the owner can read.
+    owner_ca: Option<PathBuf>,
 }
 
 /// What a command left in its files.
@@ -121,7 +125,7 @@ impl ScratchDir {
             ("RAFTQ_CHECKPOINT_FILE", path(CHECKPOINT)),
             ("RAFTQ_RESULTS_FILE", path(RESULTS)),
         ];
-        Self { directory, owner: None, variables }
+        Self { directory, owner: None, variables, owner_ca: None }
     }
 
     pub fn directory(&self) -> &Path {
@@ -156,6 +160,22 @@ impl ScratchDir {
 
     pub fn results_file(&self) -> PathBuf {
         self.directory.join(RESULTS)
+    }
+
+    pub fn token_file(&self) -> PathBuf {
+        self.directory.join(TOKEN)
+    }
+
+    /// Makes sure that the owner can read the CA.
+    pub fn share_ca(&mut self, ca: &Path) -> io::Result<()> {
+        if self.owner.is_some() {
+            self.owner_ca = Some(cluster_access::share_ca(ca, self.directory.join(CA))?);
+        }
+        Ok(())
+    }
+
+    pub fn owner_ca(&self) -> Option<&Path> {
+        self.owner_ca.as_deref()
     }
 
     /// Whether the next attempt can use the directory as it is. One that cannot be read was changed by the command.

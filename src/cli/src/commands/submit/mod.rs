@@ -134,6 +134,9 @@ pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliRes
 }
 
 pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
+    if running_job().is_none() && std::env::var_os("RAFTQ_SCHEDULED_AT").is_some() {
+        return Err(CliError::usage(raftq_types::runner::LOST_RUN));
+    }
     args.spec.warnings().iter().for_each(|remark| context.output.note(remark));
     if !args.wait && !args.follow {
         context.warn_about_timeout();

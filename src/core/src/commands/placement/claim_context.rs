@@ -42,6 +42,7 @@ impl<'a> ClaimContext<'a> {
             prefetched: false,
             instance: claim.instance,
             step_outcomes: claim.step_outcomes,
+            credential_key: claim.credential_key.clone(),
         };
         let holder = context.state.indexes.shared_holder(holder);
         Self {

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::denial::Denial,
+    access::{TokenId, denial::Denial},
     applied::Submitted,
     command::BatchItem,
     feature_level::Rules,
@@ -209,6 +209,7 @@ struct InheritedDefaults {
     submitted_by: Option<Box<str>>,
     tenant: Option<Arc<str>>,
     forced_user: Option<Arc<str>>,
+    token: Option<TokenId>,
 }
 
 impl InheritedDefaults {
@@ -222,7 +223,15 @@ impl InheritedDefaults {
 
         let submitted_by = spec.submitted_by.clone().filter(|_| context.state.rules().children_belong_to_submitter);
         let priority = job.current_op().priority;
-        Self { id, priority, reasons, submitted_by, tenant: spec.tenant.clone(), forced_user: spec.forced_user.clone() }
+        Self {
+            id,
+            priority,
+            reasons,
+            submitted_by,
+            tenant: spec.tenant.clone(),
+            forced_user: spec.forced_user.clone(),
+            token: spec.token.clone(),
+        }
     }
 
     fn inherit(&self, mut spec: Arc<Spec>) -> Arc<Spec> {
@@ -237,6 +246,7 @@ impl InheritedDefaults {
         }
         child.tenant = child.tenant.take().or_else(|| self.tenant.clone());
         child.forced_user.clone_from(&self.forced_user);
+        child.token.clone_from(&self.token);
         child.comment.get_or_insert_with(|| format!("submitted by job {}", self.id).into());
         spec
     }

@@ -57,6 +57,7 @@ pub fn continue_spec(old: &Spec, new: Spec, stated: &BTreeSet<StatedOption>) -> 
         parent: new.parent,
         tenant: new.tenant,
         forced_user: new.forced_user,
+        token: new.token,
 
         // The handover passes these on, because they identify the work.
         groups: new.groups,

@@ -196,7 +196,14 @@ impl Authenticator {
         let ends_soon_at = expires_at.map(|end| end.0).filter(|end| *end <= now.0 + EXPIRY_WARNING_MS);
         let token = Arc::clone(token);
         let is_required = mode == AuthMode::Require;
-        Ok(Principal::Token(Arc::new(VerifiedToken { id, token, speaks_for: None, ends_soon_at, is_required })))
+        Ok(Principal::Token(Arc::new(VerifiedToken {
+            id,
+            token,
+            speaks_for: None,
+            ends_soon_at,
+            is_required,
+            job: None,
+        })))
     }
 
     fn authorize(
@@ -281,7 +288,7 @@ impl Authenticator {
     }
 }
 
-fn check_permission(token: &Token, permission: Permission) -> Result<(), Denial> {
+pub(super) fn check_permission(token: &Token, permission: Permission) -> Result<(), Denial> {
     match permission {
         Permission::Public | Permission::AnyToken => Ok(()),
         Permission::Action(action) => check_action(token, action),

@@ -2,6 +2,7 @@
 
 use axum::http::{HeaderMap, Method, header};
 use raftq_common::token::{NoSecret, Secret};
+use raftq_types::access::job_credential::JobLease;
 
 /// The cookie name or name prefix. The cluster ID can follow, because browsers do not separate cookies by port and one
 /// machine can host two clusters.
@@ -44,6 +45,12 @@ impl Credentials {
             Some(scheme) => parse(&value[scheme.len()..]),
             None => Self::None,
         }
+    }
+
+    /// Returns the lease that a job's credential names, with that credential.
+    pub fn of_job(&self) -> Option<(JobLease, &Secret)> {
+        let secret = self.secret()?;
+        Some((JobLease::from_token_id(secret.id())?, secret))
     }
 
     pub fn secret(&self) -> Option<&Secret> {

@@ -20,10 +20,12 @@ mod authenticator;
 pub mod bootstrap;
 mod credentials;
 mod denials;
+pub mod job_credentials;
 pub mod local_users;
 mod permissions;
 mod revalidate;
 pub mod run_as;
+mod specs;
 
 pub use authenticator::{Authenticator, RequestSummary};
 pub use credentials::{Credentials, cookie_name};
@@ -38,8 +40,10 @@ use raftq_types::{
         permissions::{AccessAction, check_action},
     },
     command::Command,
+    feature_level::Rules,
 };
 
+use self::job_credentials::VerifiedJob;
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
 /// The identity of a request's sender.
@@ -63,6 +67,8 @@ pub struct VerifiedToken {
     pub ends_soon_at: Option<u64>,
     /// Whether the cluster requires tokens. If not, nothing is hidden from clients that present a token.
     pub is_required: bool,
+    /// Present if the token is a job's credential.
+    pub job: Option<VerifiedJob>,
 }
 
 impl Principal {
@@ -71,6 +77,10 @@ impl Principal {
             Self::Token(verified) => Some(verified),
             Self::Anonymous | Self::AdminSocket => None,
         }
+    }
+
+    pub fn verified_job(&self) -> Option<&VerifiedJob> {
+        self.verified_token()?.job.as_ref()
     }
 
     /// Returns whether the client has an administrator's token or uses the admin socket.
@@ -124,11 +134,15 @@ impl Principal {
     }
 
     /// Attaches this identity to the command, so that the state machine can authorize the command.
-    pub fn attach_to(&self, mut command: Command) -> Command {
+    pub fn attach_to(&self, mut command: Command, rules: &Rules) -> Command {
         match self {
             Self::Token(verified) => {
                 if let Some(user) = self.run_as() {
                     run_as::apply_run_as(&mut command, user);
+                }
+                if rules.commands_have_credentials {
+                    let token = verified.job.as_ref().map_or(Some(&verified.id), |job| job.identity.submitting_token());
+                    job_credentials::record_token(&mut command, token);
                 }
                 Command::As(Arc::clone(&verified.id), Box::new(command))
             }

@@ -20,7 +20,10 @@ impl HttpState {
     /// Returns whether the applied state would admit the request again with the same permissions. A stream checks this
     /// between reading a chunk and sending it, because the client can lose access during the read.
     pub(in crate::http) fn is_still_authorized(&self, principal: &Principal) -> bool {
-        self.node.with_state(|reading| self.authenticator.is_authorized_in(reading.state().access(), principal))
+        self.node.with_state(|reading| match principal.verified_token().zip(principal.verified_job()) {
+            Some((known, job)) => self.authenticator.recheck_job(reading.state(), known, job).is_ok(),
+            None => self.authenticator.is_authorized_in(reading.state().access(), principal),
+        })
     }
 }
 
@@ -54,6 +57,9 @@ impl Authenticator {
         (principal, credentials): (&Principal, &Credentials),
         request: RequestSummary<'_>,
     ) -> Result<(), ApiError> {
+        if let Some((known, job)) = principal.verified_token().zip(principal.verified_job()) {
+            return self.recheck_job(state, known, job);
+        }
         if self.is_authorized_in(state.access(), principal) {
             return Ok(());
         }
@@ -66,6 +72,10 @@ impl Authenticator {
     }
 
     pub(in crate::http) fn is_authorized_in(&self, access: &AccessState, principal: &Principal) -> bool {
+        if let Some((known, job)) = principal.verified_token().zip(principal.verified_job()) {
+            return self.is_job_unchanged(access, known, job) == Ok(true);
+        }
+
         let is_required = access.mode == AuthMode::Require;
         match principal {
             Principal::AdminSocket => true,

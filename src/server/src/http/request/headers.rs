@@ -44,6 +44,11 @@ pub const OUTPUT_BYTES: &str = "raftq-output-bytes";
 /// Sent with lease calls to keep the jobs that a finish submits even if the queue is not accepting new jobs.
 pub const KEEP_JOBS: &str = "raftq-keep-jobs";
 
+/// Sent with a claim: the public key with which the worker signs the credentials of its commands.
+pub const CREDENTIAL_KEY: &str = "raftq-credential-key";
+/// Sent with a claim if the worker runs its commands as another user.
+pub const SWITCHES_USER: &str = "raftq-switches-user";
+
 /// The ID of the running job that sends a submission.
 pub const PARENT_JOB: &str = "raftq-parent-job";
 
@@ -51,13 +56,15 @@ pub const PARENT_JOB: &str = "raftq-parent-job";
 pub const TIME_ZONE: &str = "raftq-time-zone";
 
 /// The client's headers that a forwarding node passes on to the leader.
-const FORWARDED_HEADERS: [&str; 11] = [
+const FORWARDED_HEADERS: [&str; 13] = [
     KEY,
     MIN_INDEX,
     CONSISTENCY,
     USER,
     OUTPUT_BYTES,
     KEEP_JOBS,
+    CREDENTIAL_KEY,
+    SWITCHES_USER,
     PARENT_JOB,
     TIME_ZONE,
     "content-type",

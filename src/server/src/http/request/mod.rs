@@ -48,7 +48,7 @@ use super::{
     },
     conn::disconnect::DisconnectWatcher,
     error::ApiError,
-    request::headers::{FollowerPolicy, RequestOptions, TIME_ZONE, forwarded_headers},
+    request::headers::{FollowerPolicy, PARENT_JOB, RequestOptions, TIME_ZONE, forwarded_headers},
 };
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
@@ -147,7 +147,7 @@ impl ApiRequest {
     ) -> impl Future<Output = Result<Self, ApiError>> + Send + use<> {
         let (mut parts, body) = request.into_parts();
         let context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers);
-        let headers = parts.headers;
+        let mut headers = parts.headers;
         let actor: Option<Arc<Actor>> = parts.extensions.remove();
         let format = parts.extensions.remove().unwrap_or(BodyFormat::Json);
 
@@ -162,6 +162,9 @@ impl ApiRequest {
             let principal = http.admit(&mut context, &caller, permission).await?;
             if let Some(actor) = actor {
                 actor.set(&principal, &context, &caller);
+            }
+            if let Some(job) = principal.verified_job() {
+                headers.entry(PARENT_JOB).or_insert(job.identity.lease.job.0.into());
             }
 
             // Neither rejection needs the body, so both come before it is buffered.
@@ -300,7 +303,7 @@ impl ApiRequest {
     /// Attaches this request's sender to a command.
     pub fn proposal(&self, key: Option<IdempotencyKey>, mut command: Command) -> Proposal {
         run_as::apply_forced_users(&mut command, &self.http.node);
-        let command = self.principal.attach_to(command);
+        let command = self.principal.attach_to(command, self.http.node.feature_level().rules());
         Proposal { principal: Arc::clone(&self.context.principal), key, command }
     }
 

@@ -23,6 +23,7 @@ mod health;
 mod helpers;
 mod http1;
 mod isolation;
+mod job_credentials;
 mod jobs;
 mod join;
 mod large_jobs;
@@ -40,6 +41,7 @@ mod scheduling_options;
 mod scope;
 mod search;
 mod token_expiry;
+mod token_states;
 mod workers;
 
 use std::{sync::Arc, time::Duration};

@@ -120,6 +120,7 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
         // Jobs that the command submits are authorized against the original submitter.
         spec.submitted_by.clone_from(&report.submitted_by);
         spec.forced_user.clone_from(&report.forced_user);
+        spec.token.clone_from(&report.token);
     }
     Some(spec)
 }

@@ -36,6 +36,8 @@ pub struct FailureReport {
     /// The `run_as` user of a command in the failed job.
     pub run_as: Option<String>,
     pub forced_user: Option<Arc<str>>,
+    /// The token that submitted the failed job.
+    pub token: Option<Arc<str>>,
     /// The user who submitted the failed job.
     pub submitted_by: Option<Box<str>>,
     /// The size of the spec that was read.
@@ -107,6 +109,7 @@ impl FailureReport {
             environment: spec.environment,
             run_as: spec.ops.iter().find_map(user),
             forced_user: spec.forced_user.clone(),
+            token: spec.token.clone(),
             submitted_by: spec.submitted_by.clone(),
             spec_bytes: spec.bytes(),
             schedule: None,

@@ -98,6 +98,8 @@ pub struct PoolOptions {
     pub kinds: Vec<Arc<str>>,
     /// Whether commands can read the node's files, including its keys, without the operator having accepted that risk.
     pub exposes_the_node: bool,
+    /// Whether this node rejects some of its machine's users while tokens are optional.
+    pub checks_local_users: bool,
     /// The capacity of this node's machine. The slot count is ignored, because the pool size is a replicated setting.
     pub machine: Capacity,
     /// The total named resources of this node's machine, including its GPUs.
@@ -266,7 +268,7 @@ fn peer_file_checker<Q: QueueHandle>(queue: Q, write_result: ResultSerializer) -
         Box::pin(async move {
             // The task only supplies the paths and never runs, so it needs no real lease.
             let grant = LeaseGrant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default() };
-            let input = queue.with_state(|_, rows| TaskInput::read(rows, grant, write_result));
+            let input = queue.with_state(|state, rows| TaskInput::read(state, rows, grant, write_result));
             let Some(task) = input.map(|input| input.into_task(grant, ClusterAccess::default())) else { return false };
 
             let paths = run_blocking(move || missing_paths(&task, reason));

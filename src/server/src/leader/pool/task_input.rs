@@ -1,7 +1,10 @@
 //! Reads the inputs of a granted op's command from the job's rows.
 
-use raftq_core::rows::{RowReader, SubmittedSpec, TypedRows, keys};
-use raftq_types::{ids::WallMs, job::Payload};
+use raftq_core::{
+    State,
+    rows::{RowReader, SubmittedSpec, TypedRows, keys},
+};
+use raftq_types::{access::job_credential::JobLease, ids::WallMs, job::Payload};
 use raftq_worker::{
     ClusterAccess, RunPermit, Task,
     leases::{
@@ -16,6 +19,7 @@ pub struct TaskInput {
     kind: String,
     args: String,
     environment: Option<String>,
+    needs_credential: bool,
     keep_output: bool,
     grace_ms: Option<u64>,
     scheduled_at: WallMs,
@@ -25,7 +29,12 @@ pub struct TaskInput {
 
 impl TaskInput {
     /// `None` if the job has been deleted, and its rows with it.
-    pub fn read(rows: &dyn RowReader, grant: LeaseGrant, write_result: ResultSerializer) -> Option<Self> {
+    pub fn read(
+        state: &State,
+        rows: &dyn RowReader,
+        grant: LeaseGrant,
+        write_result: ResultSerializer,
+    ) -> Option<Self> {
         let SubmittedSpec { spec, submitted_at } = rows.read(keys::Spec(grant.job))?;
         let op = spec.ops.get(usize::try_from(grant.op).ok()?)?;
 
@@ -38,6 +47,7 @@ impl TaskInput {
             kind: op.kind.to_string(),
             args: args(&op.payload),
             environment: environment.map(|json| json.0.into()),
+            needs_credential: state.credential_key(JobLease { job: grant.job, lease: grant.lease }).is_ok(),
             keep_output: spec.keep_output,
             grace_ms: spec.policy.grace_ms,
             scheduled_at: spec.scheduled_at(submitted_at.clocks.wall),
@@ -57,6 +67,7 @@ impl TaskInput {
             args: self.args,
             environment: self.environment,
             cluster,
+            needs_credential: self.needs_credential,
             checkpoint: self.checkpoint,
             results: self.results,
             keep_output: self.keep_output,

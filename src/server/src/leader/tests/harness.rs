@@ -191,6 +191,7 @@ impl LeaderHarness {
             write_result: |_| panic!("nobody finishes with a result here"),
             kinds: raftq_worker::KINDS.map(Arc::from).to_vec(),
             exposes_the_node: true,
+            checks_local_users: false,
             machine: Capacity { slots: 0, cores_milli: 2_000, ram_mb: 1_000, disk_mb: 1_000 },
             named_resources: Supplies([(GPU.into(), Supply::Devices(vec![1000; 2]))].into()),
             gpus: None,

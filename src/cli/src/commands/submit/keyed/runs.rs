@@ -12,7 +12,7 @@ use raftq_api::endpoints::{KeyKind, PlanResponse, RowAction};
 use super::KeyedPlan;
 use crate::{
     commands::submit::repair::list_ids,
-    context::{CliContext, running_job},
+    context::CliContext,
     error::CliError,
     output::{confirm, format::pluralize},
     parse::units,
@@ -84,17 +84,6 @@ impl KeyedPlan {
                 "starting a new batch in group `{group}`, because the current one belongs to {run}, which has \
                  succeeded; to repair another run, use `raftq schedule backfill`"
             ));
-        }
-
-        // A handler's subprocess has only the variables that the handler passes. If the group has a run's batch, the
-        // note that names that run replaces this one.
-        let lacks_job = running_job().is_none() && std::env::var_os("RAFTQ_SCHEDULED_AT").is_some();
-        if lacks_job && self.bypassed_runs.is_empty() && self.joined_runs.is_empty() {
-            notes.push(
-                "RAFTQ_SCHEDULED_AT is set without RAFTQ_JOB_ID, so these jobs belong to no run, and share their keys \
-                 with the jobs of other times; if a function has started this command, pass its job's ID in RAFTQ_JOB_ID"
-                    .to_owned(),
-            );
         }
 
         let older = self.kept_from_before_run();

@@ -368,6 +368,7 @@ fn copy_spec(id: JobId, original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> 
     spec.ops.iter_mut().for_each(|op| op.depends = depends_of(op));
     Spec {
         submitted_by: None,
+        token: None,
         parent: None,
         // A run of a schedule is repeated for the same time. Jobs that were stored before 0.13.0 lack the schedule.
         slot: spec.slot.filter(|_| spec.schedule.is_some()),

@@ -74,7 +74,11 @@ pub async fn dependencies(
     let limit = parse_limit(params.limit)?;
 
     let view = call.view().await?;
-    let scope = call.read_scope();
+    let scope = match call.principal.verified_job().filter(|job| job.identity.lease.job == id) {
+        // A job can depend on everything that its submitter can see.
+        Some(job) => ReadScope::for_token(&job.submitter, &call.context.principal, true),
+        None => call.read_scope(),
+    };
     let WithRows { index, rows, value: details } = find(&call, &view, id, &[])?;
 
     run_blocking(move || {

@@ -49,7 +49,7 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     let request: ClaimRequest = call.decode().await?;
     let arrived_at = Instant::now();
     let wait = Duration::from_millis(request.wait_ms);
-    let offer = build_offer(&call, to_claim(request)?)?;
+    let offer = build_offer(&call, Claim { credential_key: call.credential_key()?, ..to_claim(request)? })?;
 
     let is_long_poll = !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_));
     let attempt = if is_long_poll {

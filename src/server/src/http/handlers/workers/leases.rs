@@ -44,6 +44,9 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     if !children.is_empty() {
         Box::pin(call.reject_unknown_groups(children)).await?;
     }
+    if let Some(claim) = &mut claim {
+        claim.credential_key = call.credential_key()?;
+    }
 
     // The holders are looked up before the proposal, which ends their leases.
     let stale_workers = workers_that_free_resources(&call, &items);

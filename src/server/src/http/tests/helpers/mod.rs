@@ -1,6 +1,7 @@
 //! Assertions and shortcuts that several test files share.
 
 mod assertions;
+mod job_credentials;
 mod jobs;
 mod secured_cluster;
 mod streams;

@@ -1,5 +1,6 @@
 //! The pool in one leader term: it claims jobs for free slots, runs them, and reports to the queue.
 
+mod credentials;
 mod drain;
 mod prefetched;
 
@@ -302,6 +303,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             start_rerunnable: false,
             steps: false,
             step_outcomes: false,
+            credential_key: self.credential_key(),
             gpu_ids: self.holder.gpu_ids(),
             gpu_jobs_only: false,
             rivals: Vec::new(),
@@ -491,9 +493,9 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     fn start(&mut self, grants: Vec<LeaseGrant>) {
         // One read serves all grants, and the state lock is released before any command starts.
         let write_result = self.options.write_result;
-        let inputs: Vec<Option<TaskInput>> = self
-            .queue
-            .with_state(|_, rows| grants.iter().map(|grant| TaskInput::read(rows, *grant, write_result)).collect());
+        let inputs: Vec<Option<TaskInput>> = self.queue.with_state(|state, rows| {
+            grants.iter().map(|grant| TaskInput::read(state, rows, *grant, write_result)).collect()
+        });
 
         for (grant, input) in grants.into_iter().zip(inputs) {
             let Some(input) = input else {
