@@ -124,7 +124,7 @@ impl NodeCore {
         }
     }
 
-    pub(super) fn members(&self) -> Vec<MemberStatus> {
+    pub(crate) fn members(&self) -> Vec<MemberStatus> {
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
         let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
