@@ -343,6 +343,8 @@ rules! {
         /// A unique key never joins the work of different tenants, kinds or users, changed work starts without the old
         /// checkpoint, and no submission retries a job that must not run twice.
         keys_separate_work,
+        /// The limit on live jobs also bounds their memory.
+        live_jobs_fit_in_memory,
         /// A schedule's run stays due during a drain, instead of being rejected and skipped.
         drains_postpone_runs,
         /// A schedule records the occurrences that submit no job. Its backfills take turns, as do all of its jobs if they

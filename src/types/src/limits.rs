@@ -136,6 +136,11 @@ pub const POOL_TIMEOUT_MS_MAX: u64 = 3_600_000;
 /// Replaces an output that would exceed the job's size limit. The placeholder does not count toward that limit.
 pub const OUTPUT_OMITTED: &str = "... omitted: the job has kept all that it may ...";
 pub const LIVE_JOBS_MAX_MAX: u64 = 1_000_000_000;
+/// The memory of all live jobs is limited to this much for each job that `live_jobs_max` allows. A plain job takes a
+/// quarter of it.
+pub const LIVE_BYTES_PER_JOB: u64 = 1 << 10;
+/// The memory that live jobs can take however low `live_jobs_max` is.
+pub const LIVE_BYTES_MIN: u64 = 64 << 20;
 /// The number of jobs archived per call, and of deadlines handled per tick. An entry must not delay later entries.
 pub const AUTOARCHIVE_CHUNK: u32 = 10_000;
 pub const TICK_CHUNK: usize = 2_048;

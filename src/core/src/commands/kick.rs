@@ -358,7 +358,7 @@ fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refu
         return Err(StateCause::DependentsPending.into());
     }
 
-    let limit = view.state.settings.live_jobs_max;
+    let limit = view.state.live_jobs_limit();
     let live = view.state.live.len() as u64 + view.predicted.revived;
     if live + deferred_children::reserved_capacity(view.state) >= limit {
         return Err(Refusal::QueueFull { limit });

@@ -16,7 +16,7 @@ const PART_MIN: u64 = 256;
 /// and a list that exceeds the live job limit is tried when no other job is live.
 pub fn next_parent(state: &State) -> Option<(JobId, u32)> {
     let (parent, count) = state.deferred_children.first().filter(|_| !state.drain.drained)?;
-    let max = state.settings.live_jobs_max;
+    let max = state.live_jobs_limit();
     if state.rules().deferred_children_submit_in_parts {
         // Wait until a sizable part fits, because each partial submission rewrites the rest of the list.
         let least = count.min(PART_MIN).min((max / 10).max(1));

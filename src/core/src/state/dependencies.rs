@@ -25,6 +25,7 @@ use crate::{
         batches::{BatchIndex, BatchWait},
         groups::GroupIndex,
         inputs::InputIndex,
+        live_bytes,
     },
 };
 
@@ -32,6 +33,8 @@ use crate::{
 pub struct DependencyIndex {
     /// Dependencies of live jobs that have any.
     deps: BTreeMap<JobId, Box<[Dependency]>>,
+    /// The [memory](live_bytes) of `deps` and their indexes.
+    bytes: u64,
     /// Pairs of a job and a dependent that has not received the job's outcome yet.
     dependents: BTreeSet<(JobId, JobId)>,
     /// The subset of `dependents` that waits for the job to fail.
@@ -145,7 +148,13 @@ impl DependencyIndex {
         self.for_failure.extend(open.clone().filter(|dep| dep.accept.wants_failure()).map(|dep| (dep.on, id)));
         self.dependents.extend(open.map(|dep| (dep.on, id)));
         self.inputs.add(id, &deps);
-        self.deps.insert(id, deps);
+        self.bytes += live_bytes::of_dependencies(&deps);
+        let replaced = self.deps.insert(id, deps);
+        self.bytes -= replaced.map_or(0, |deps| live_bytes::of_dependencies(&deps));
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     /// Removes the dependencies of a job that is no longer live.
@@ -167,6 +176,7 @@ impl DependencyIndex {
     }
 
     fn remove_edges(&mut self, id: JobId, deps: &[Dependency]) {
+        self.bytes -= live_bytes::of_dependencies(deps);
         for dep in deps {
             self.dependents.remove(&(dep.on, id));
             self.for_failure.remove(&(dep.on, id));

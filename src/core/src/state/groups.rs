@@ -152,6 +152,11 @@ impl GroupIndex {
         self.counts.get(group).into_iter().flatten()
     }
 
+    /// Returns the number of pairs of a group and an ID span that have live members.
+    pub(super) fn span_count(&self) -> usize {
+        self.members.len()
+    }
+
     /// Returns whether the group has live members.
     pub fn is_active(&self, group: &str) -> bool {
         self.counts.contains_key(group)

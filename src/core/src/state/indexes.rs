@@ -279,6 +279,10 @@ impl JobIndexes {
         std::mem::take(&mut self.changed)
     }
 
+    pub(super) fn unique_key_count(&self) -> usize {
+        self.unique.len()
+    }
+
     pub fn has_exclusions(&self) -> bool {
         self.with_exclusions > 0
     }

@@ -71,6 +71,7 @@ fn check_shared(state: &State) {
 
     let same = fresh.shapes == state.shared.shapes && fresh.policies == state.shared.policies;
     assert!(same && fresh.words == state.shared.words, "shared values are counted as they are used");
+    assert_eq!(fresh.bytes, state.shared.bytes, "the memory of the shared values is that of the live jobs");
 }
 
 impl DependencyIndex {

@@ -21,6 +21,7 @@ pub(crate) mod inputs;
 pub(crate) mod intern;
 pub mod invariants;
 pub(crate) mod limit_groups;
+mod live_bytes;
 pub(crate) mod live_rows;
 pub mod owners;
 pub mod pauses;
@@ -126,6 +127,8 @@ pub struct InternedValues {
     pub shapes: ShapeTable,
     pub policies: Interner<RunPolicy>,
     pub words: Interner<str>,
+    /// The [memory](live_bytes) of the policies and of all ops.
+    pub(crate) bytes: u64,
 }
 
 impl State {
@@ -186,7 +189,6 @@ impl State {
     }
 
     /// Returns what the last entry that this process applied was charged.
-    #[doc(hidden)]
     pub fn last_entry_cost(&self) -> Cost {
         self.last_entry_cost
     }
@@ -329,7 +331,10 @@ impl State {
 impl InternedValues {
     pub fn intern_job(&mut self, job: &mut Job) {
         self.shapes.intern(&mut job.shape);
-        self.policies.intern(&mut job.policy);
+        if self.policies.intern(&mut job.policy) {
+            self.bytes += live_bytes::of_policy(&job.policy);
+        }
+        self.bytes += job.ops.len() as u64 * live_bytes::OP_BYTES;
         for op in &mut job.ops {
             self.words.intern(&mut op.kind);
         }
@@ -349,7 +354,10 @@ impl InternedValues {
 
     pub fn release(&mut self, job: &Job) {
         self.shapes.release(&job.shape);
-        self.policies.release(&job.policy);
+        if self.policies.release(&job.policy) {
+            self.bytes -= live_bytes::of_policy(&job.policy);
+        }
+        self.bytes -= job.ops.len() as u64 * live_bytes::OP_BYTES;
         for op in &job.ops {
             self.words.release(&op.kind);
         }

@@ -6,6 +6,7 @@ use raftq_types::job::JobShape;
 
 use crate::state::{
     intern::Interner,
+    live_bytes,
     turns::{Tenant, tenant_of},
 };
 
@@ -15,6 +16,8 @@ pub struct ShapeTable {
     limits: Interner<str>,
     tenants: Interner<Tenant>,
     limit_users: Interner<(Arc<str>, Tenant)>,
+    /// The [memory](live_bytes) of `shapes`.
+    bytes: u64,
     /// The shapes that lost their last job during the current request.
     released: Vec<Arc<JobShape>>,
     /// The shapes whose limit groups may have become shared during the current request.
@@ -35,6 +38,7 @@ impl ShapeTable {
         if !self.shapes.intern(shape) {
             return;
         }
+        self.bytes += live_bytes::of_shape(shape);
         self.tenants.intern(&mut Arc::new(tenant_of(shape)));
         for limit in &shape.limits {
             self.limits.intern(&mut limit.clone());
@@ -50,6 +54,7 @@ impl ShapeTable {
         if !self.shapes.release(shape) {
             return;
         }
+        self.bytes -= live_bytes::of_shape(shape);
         self.tenants.release(&tenant_of(shape));
         for limit in &shape.limits {
             self.limits.release(limit);
@@ -85,6 +90,10 @@ impl ShapeTable {
 
     pub fn take_limited_changes(&mut self) -> Vec<ShapeChange> {
         std::mem::take(&mut self.limited_changes)
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
     }
 
     pub fn all(&self) -> &Interner<JobShape> {

@@ -7,11 +7,17 @@ use std::{
 };
 
 use raftq_types::{
+    applied::CommandResponse,
+    codec::{self, Format},
     command::{Command, CommandRequest, PolicyChange, QueueEntry},
-    ids::Index,
+    feature_level::FeatureLevel,
+    ids::{Index, JobId},
+    limits::LIVE_BYTES_MIN,
+    refusal::Refusal,
 };
 
 use crate::{
+    rows::{Row, RowKey, RowReader},
     state::State,
     testing::{MemoryRows, TestReplica, script_args},
 };
@@ -49,6 +55,23 @@ unsafe impl GlobalAlloc for CountingAllocator {
 
 #[global_allocator]
 static COUNTING: CountingAllocator = CountingAllocator;
+
+/// Returns rows that share no memory with the stored ones.
+struct DecodedRows<'a>(&'a MemoryRows);
+
+fn decoded(row: &Row) -> Row {
+    codec::decode(Format::ROW, &codec::encode(Format::ROW, row)).expect("a row can be decoded")
+}
+
+impl RowReader for DecodedRows<'_> {
+    fn get(&self, key: &RowKey) -> Option<Row> {
+        self.0.get(key).as_ref().map(decoded)
+    }
+
+    fn scan(&self, from: &RowKey, end: Option<&RowKey>, visit: &mut dyn FnMut(RowKey, Row) -> bool) {
+        self.0.scan(from, end, &mut |key, row| visit(key, decoded(&row)));
+    }
+}
 
 const JOBS: usize = 20_000;
 const BATCH: usize = 1_000;
@@ -106,4 +129,89 @@ fn finished_jobs_use_no_memory() {
     let grown = ALLOCATED_BYTES.get() - before;
 
     assert!(grown <= 0, "a hundred jobs that came and went left {grown} bytes");
+}
+
+/// Applies a command without the harness's checks, which are slow for many jobs.
+fn apply(replica: &mut TestReplica, command: Command) -> CommandResponse {
+    let request = CommandRequest { principal: "tester".into(), key: None, command };
+    let entry = QueueEntry { clocks: replica.clocks, leader_term: replica.leader_term, requests: vec![request] };
+    let response = replica.apply_entry(&entry).answers.remove(0);
+    replica.rows.store(replica.state.take_changes());
+    response
+}
+
+/// Submits jobs whose options have their number in the place of each `#`. Returns the first rejection.
+fn submit(replica: &mut TestReplica, options: &str, count: usize) -> Option<Refusal> {
+    let first = replica.state.counters().last_job.0 + 1;
+    let spec = |number: u64| {
+        let words: Vec<String> = options.replace('#', &number.to_string()).split(' ').map(str::to_owned).collect();
+        Ok(Arc::new(script_args::spec(&words).expect("a spec of the test")))
+    };
+
+    let jobs = (first..).take(count).map(spec).collect();
+    match apply(replica, Command::Submit { jobs, atomic: false }) {
+        CommandResponse::Submitted(results) => results.into_iter().find_map(Result::err),
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn live_bytes_of_any_jobs_is_close_to_their_memory() {
+    let command = format!("on_failure_run=#{}", "x".repeat(4_000));
+    let mut misjudged = Vec::new();
+    for options in [
+        "queue=default",
+        "unique=a-key-of-the-usual-length-#",
+        "groups=shared",
+        "groups=a#,b#",
+        "depends=0:1,0:2,0:3,0:4,0:5,0:6,0:7,0:8",
+        "depends=0:group:first:success",
+        "tenant=customer-#",
+        "limits=a#:1,b#:1",
+        "ram=#",
+        "timeout=#000",
+        command.as_str(),
+    ] {
+        let mut replica = TestReplica::default();
+        assert_eq!(submit(&mut replica, "groups=first", 8), None);
+        assert_eq!(submit(&mut replica, options, BATCH), None, "{options}");
+
+        let before = ALLOCATED_BYTES.get();
+        let loaded = State::load(&DecodedRows(&replica.rows));
+        let (actual, estimate) = ((ALLOCATED_BYTES.get() - before) as u64, loaded.live_bytes());
+
+        assert_eq!(estimate, replica.state.live_bytes(), "{options}");
+        println!("{options:.40}: {actual} bytes, estimated as {estimate}");
+        if !(actual * 4 / 5..actual * 2).contains(&estimate) {
+            misjudged.push(options);
+        }
+    }
+    assert_eq!(misjudged, [""; 0]);
+}
+
+#[test]
+fn submit_at_memory_limit_is_rejected_until_jobs_leave() {
+    let heavy = format!("on_failure_run=#{}", "x".repeat(4_000));
+    let mut replica = TestReplica::default();
+    let set_limit = |replica: &mut TestReplica, jobs: u64| {
+        apply(replica, Command::Policy(PolicyChange { live_jobs_max: Some(jobs), ..PolicyChange::default() }));
+    };
+    set_limit(&mut replica, 50_000);
+    while replica.state.live_bytes() < LIVE_BYTES_MIN {
+        assert_eq!(submit(&mut replica, &heavy, BATCH), None);
+    }
+
+    let limit = replica.state.live_count() as u64;
+    assert_eq!(submit(&mut replica, "queue=default", 1), Some(Refusal::QueueFull { limit }));
+
+    set_limit(&mut replica, 100_000);
+    assert_eq!(submit(&mut replica, "queue=default", 1), None);
+
+    set_limit(&mut replica, 50_000);
+    replica.state.set_level(FeatureLevel::OLDEST_SERVED);
+    assert_eq!(submit(&mut replica, "queue=default", 1), None);
+
+    replica.state.set_level(FeatureLevel::NEWEST);
+    apply(&mut replica, Command::Delete { ids: (1..=BATCH as u64 + 10).map(JobId).collect() });
+    assert_eq!(submit(&mut replica, "queue=default", 1), None);
 }

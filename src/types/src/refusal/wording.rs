@@ -77,7 +77,10 @@ fn describe(refusal: &Refusal) -> String {
             "this idempotency number is too old (the oldest retained number is {oldest}); use increasing numbers"
         ),
         Refusal::QueueFull { limit } => {
-            format!("the limit of {limit} live jobs is reached; retry after some jobs have finished")
+            format!(
+                "the limit of {limit} live jobs is reached; retry after some jobs have finished, or raise \
+                 `raftq policy --live-jobs-max`, which also limits their memory"
+            )
         }
         Refusal::InUse { by: JobId(0) } => "a job that this token cannot access still depends on it".to_owned(),
         Refusal::InUse { by } => {

@@ -114,7 +114,7 @@ pub fn submit_next(context: &mut ApplyContext) {
 
 /// Submits as many of the jobs as fit, and defers the rest again.
 fn submit_part(context: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
-    let capacity = context.state.settings.live_jobs_max.saturating_sub(context.state.live.len() as u64);
+    let capacity = context.state.live_jobs_limit().saturating_sub(context.state.live.len() as u64);
     let dependencies = list_dependencies(jobs);
     let mut selected = select_in_dependency_order(&dependencies, capacity);
     if selected.is_empty() && context.state.rules().deferred_cycles_are_rejected {

@@ -278,7 +278,7 @@ impl<'a> BatchPlanner<'a, '_> {
 
     fn check_capacity(&self) -> Result<(), Refusal> {
         let state = &self.context.state;
-        let limit = state.settings.live_jobs_max;
+        let limit = state.live_jobs_limit();
         if state.live.len() as u64 + self.submission.reserved_capacity + self.added_jobs >= limit {
             return Err(Refusal::QueueFull { limit });
         }

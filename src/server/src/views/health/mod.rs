@@ -212,7 +212,7 @@ fn member_problem(member: &MemberStatus, consequence: Option<&str>) -> HealthPro
 /// Returns problems with the queues, without revealing queues that the token cannot access.
 fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<HealthProblemView> {
     let is_visible = |queue: &str| scope.is_none_or(|scope| scope.includes_queue(queue));
-    let full = job_limit_problem(state.live_count() as u64, state.settings().live_jobs_max);
+    let full = job_limit_problem(state);
     let mut problems: Vec<HealthProblemView> = drain_problem(state.drain()).into_iter().chain(full).collect();
 
     if state.is_paused_all() {
@@ -326,16 +326,29 @@ fn drain_problem(drain: &Drain) -> Option<HealthProblemView> {
 }
 
 /// Reports that the live job limit is reached or nearly reached. New jobs are rejected at the limit.
-fn job_limit_problem(live: u64, max: u64) -> Option<HealthProblemView> {
+/// Reports the count or the memory of the live jobs, whichever is closer to its limit.
+fn job_limit_problem(state: &State) -> Option<HealthProblemView> {
+    let percent = |used: u64, max: u64| used.saturating_mul(100).checked_div(max).unwrap_or(100);
+    let live = state.live_count() as u64;
+    let max = state.settings().live_jobs_max;
+    let bytes = state.live_bytes();
+
+    let (used, usage, limit) = match state.live_bytes_max() {
+        Some(bytes_max) if percent(bytes, bytes_max) > percent(live, max) => (
+            percent(bytes, bytes_max),
+            format!("{live} unfinished jobs take {} MiB of memory", bytes >> 20),
+            format!("{} MiB", bytes_max >> 20),
+        ),
+        _ => (percent(live, max), format!("{live} jobs are unfinished"), max.to_string()),
+    };
+
     let hint = "Raise the limit with `raftq policy --live-jobs-max`.";
-    if live >= max {
-        let text = format!("New jobs are rejected because {live} jobs are unfinished, which is the limit. {hint}");
+    if used >= 100 {
+        let text = format!("New jobs are rejected because {usage}, which is the limit. {hint}");
         return Some(HealthProblemView::critical("full", text));
     }
-    let is_near = live.saturating_mul(100) >= max.saturating_mul(NEARLY_FULL_PERCENT);
-    is_near.then(|| {
-        HealthProblemView::warning("nearly_full", format!("{live} jobs are unfinished, and the limit is {max}. {hint}"))
-    })
+    let text = format!("{usage}, and the limit is {limit}. {hint}");
+    (used >= NEARLY_FULL_PERCENT).then(|| HealthProblemView::warning("nearly_full", text))
 }
 
 /// Capitalizes and punctuates an explanation.
