@@ -69,6 +69,7 @@
 //! leader's identity.
 
 mod backup;
+mod cache_size;
 mod fatal;
 mod hints;
 mod leadership;

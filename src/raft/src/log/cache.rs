@@ -1,8 +1,11 @@
 //! The part of the log that is in memory: the vote, the first, last and committed index, and the newest entries.
+//!
+//! The entries serve followers that keep up, which are at most about one second behind.
 
 use std::collections::VecDeque;
 
 use crate::{
+    cache_size,
     log::commit::CommitRecord,
     storage::MetadataKey,
     types::{LogEntry, LogId, Vote, entry_bytes, entry_disk_bytes},
@@ -12,9 +15,6 @@ pub(crate) const VOTE: MetadataKey = MetadataKey(1);
 pub(crate) const PURGED: MetadataKey = MetadataKey(2);
 pub(crate) const COMMITTED: MetadataKey = MetadataKey(3);
 
-/// The cache limit in encoded bytes. Entries that are not durable yet stay cached even beyond the limit. The cache
-/// serves followers that keep up, which are at most about one second behind.
-const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The log size is recorded at intervals of this many bytes, so that finding a purge point does not require reading
 /// entries.
 const SIZE_MARK_INTERVAL_BYTES: u64 = 1 << 20;
@@ -107,7 +107,7 @@ impl LogCache {
         self.durable_below = index.min(self.next_index());
 
         // An entry that is not durable exists nowhere else on this node, so it stays.
-        while self.bytes > CACHE_BYTES_MAX
+        while self.bytes > cache_size::log_bytes()
             && let Some(front) = self.entries.front()
             && front.log_id.index < self.durable_below
         {

@@ -27,6 +27,7 @@ use raftq_types::{
     command::{QueueEntry, panic_record::ApplyUnits},
     feature_level::FeatureLevel,
     ids::Index,
+    limits::ENTRY_BYTES,
 };
 use tokio::sync::{mpsc, oneshot};
 use xxhash_rust::xxh3::Xxh3Default;
@@ -245,7 +246,7 @@ impl ApplyWorker {
         self.replica.publish_batch(AppliedBatch { index: summary.index, entries, group_changes, skipped: false });
     }
 
-    /// Applies and stores the entries up to the next hash mark.
+    /// Applies and stores the entries up to the next hash mark, or until their rows are large.
     fn apply_to_mark(
         &self,
         current: &mut CurrentState,
@@ -431,6 +432,7 @@ impl RetryableApply for EntryChunk<'_> {
         self.worker.stall_meter.begin();
 
         let mut results = ApplyResults::default();
+        let mut row_bytes = 0;
         for (entry, responder) in self.items {
             let responses = self.worker.apply_entry(current, entry, skipped, &mut results)?;
             results.bytes += entry_disk_bytes(entry);
@@ -441,6 +443,14 @@ impl RetryableApply for EntryChunk<'_> {
 
             // Members divide the log into different chunks, but must all pin their rows at exactly this entry.
             if current.applied.is_hash_mark() {
+                break;
+            }
+
+            // Changed rows stay in memory until they are stored, and a small entry can write large rows.
+            if results.entries.last().is_some_and(|applied| applied.index == entry.log_id.index) {
+                row_bytes += current.state.last_entry_cost().bytes;
+            }
+            if row_bytes >= ENTRY_BYTES {
                 break;
             }
         }

@@ -6,8 +6,9 @@ use std::sync::Arc;
 use raftq_core::rows::{Row, RowChanges, RowKey};
 use raftq_types::{ids::JobId, job::Spec};
 
-const SLOTS: usize = 8192;
-/// Larger specs are not cached. All slots with specs of this size take 16 MiB.
+use crate::cache_size;
+
+/// Larger specs are not cached.
 const SPEC_BYTES_MAX: usize = 2048;
 
 /// A direct-mapped cache indexed by job ID. A later job evicts an earlier job in the same slot.
@@ -23,7 +24,7 @@ impl SpecCache {
 
     /// Caches the specs that a chunk of entries wrote.
     pub fn update(&mut self, changes: &RowChanges) {
-        self.0.resize(SLOTS, None);
+        self.0.resize(slot_count(), None);
         let specs = RowKey::Spec(JobId(0))..=RowKey::Spec(JobId(u64::MAX));
         for (key, row) in changes.rows.range(specs) {
             let RowKey::Spec(id) = key else { panic!("keys of one kind stand together") };
@@ -40,8 +41,12 @@ impl SpecCache {
     }
 }
 
+fn slot_count() -> usize {
+    cache_size::spec_bytes() / SPEC_BYTES_MAX
+}
+
 fn slot(id: JobId) -> usize {
-    (id.0 % SLOTS as u64) as usize
+    (id.0 % slot_count() as u64) as usize
 }
 
 #[cfg(test)]
@@ -79,9 +84,9 @@ mod tests {
         assert_eq!(comment(&recent, 3), None);
 
         // This job has the same slot as job 2.
-        recent.update(&born(2 + SLOTS as u64, "later"));
+        recent.update(&born(2 + slot_count() as u64, "later"));
         assert_eq!(comment(&recent, 2), None);
-        assert_eq!(comment(&recent, 2 + SLOTS as u64), Some("later"));
+        assert_eq!(comment(&recent, 2 + slot_count() as u64), Some("later"));
     }
 
     #[test]

@@ -4,10 +4,11 @@ use nix::sys::resource::{Resource, getrlimit};
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
 
 use super::{reserve::DiskReserve, store::ColumnFamilySpec};
+use crate::cache_size;
 
 const MIB: usize = 1 << 20;
-/// Memory for blocks read from disk.
-const CACHE_BYTES: usize = 64 * MIB;
+/// A family can fill this many write buffers before writes wait for a flush.
+const WRITE_BUFFERS: usize = 4;
 /// A file is marked for compaction if a window of this many consecutive entries contains `DELETIONS_MAX` deletions.
 const DELETIONS_WINDOW: usize = 8192;
 const DELETIONS_MAX: usize = 4096;
@@ -94,8 +95,10 @@ pub(super) fn options(reserve: DiskReserve) -> Options {
 
     // Memory blocks that are returned to the kernel after each use were rejected: they save 50 to 90 MB under load, but
     // cost 800 kernel instructions per job.
-    options.set_write_buffer_size(reserve.memtable_bytes() as usize);
-    options.set_max_write_buffer_number(4);
+    let buffer_bytes = cache_size::write_buffer_bytes();
+    options.set_db_write_buffer_size(buffer_bytes);
+    options.set_write_buffer_size((reserve.memtable_bytes() as usize).min(buffer_bytes / WRITE_BUFFERS));
+    options.set_max_write_buffer_number(WRITE_BUFFERS as i32);
     options.set_max_bytes_for_level_base(reserve.level_bytes());
     options.set_max_compaction_bytes(reserve.level_bytes());
     options.set_target_file_size_base(reserve.file_bytes());
@@ -108,7 +111,7 @@ pub(super) fn options(reserve: DiskReserve) -> Options {
 
 fn table_options() -> BlockBasedOptions {
     let mut table = BlockBasedOptions::default();
-    table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
+    table.set_block_cache(&Cache::new_lru_cache(cache_size::block_bytes()));
     table.set_bloom_filter(10.0, false);
 
     // Keep indexes and filters in the block cache, or their memory would grow with every archived job. They are

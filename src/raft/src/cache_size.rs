@@ -1,0 +1,35 @@
+//! The one bound on a node's caches and write buffers, and the share of each.
+//!
+//! The last eighth is for the caches of a small, fixed size, such as the server's recent events.
+
+use std::sync::LazyLock;
+
+const TOTAL_MIB: usize = 256;
+/// A soak test lowers the bound, so that the caches fill early and any later growth is a leak.
+const TEST_VARIABLE: &str = "RAFTQ_TEST_CACHE_MB";
+const TEST_MIB_MIN: usize = 16;
+
+static TOTAL_BYTES: LazyLock<usize> = LazyLock::new(|| {
+    let requested = std::env::var(TEST_VARIABLE).ok().and_then(|text| text.parse::<usize>().ok());
+    requested.map_or(TOTAL_MIB, |mib| mib.clamp(TEST_MIB_MIN, TOTAL_MIB)) << 20
+});
+
+/// The rows that the store has not flushed, in all families.
+pub fn write_buffer_bytes() -> usize {
+    *TOTAL_BYTES / 2
+}
+
+/// The blocks that the store has read from disk.
+pub fn block_bytes() -> usize {
+    *TOTAL_BYTES / 4
+}
+
+/// The newest log entries.
+pub fn log_bytes() -> usize {
+    *TOTAL_BYTES / 16
+}
+
+/// The specs of the newest jobs.
+pub fn spec_bytes() -> usize {
+    *TOTAL_BYTES / 16
+}
