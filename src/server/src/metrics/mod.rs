@@ -300,7 +300,7 @@ fn write_waiters(waiters: &Waiters, text: &mut PrometheusWriter) {
         "raftq_waiting_for_jobs",
         "gauge",
         "requests that wait for a job to change",
-        (waiters.jobs.count() + waiters.settled_jobs.count()) as f64,
+        (waiters.jobs.count() + waiters.settled_jobs.count() + waiters.lists.count()) as f64,
     );
 }
 

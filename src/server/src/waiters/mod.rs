@@ -10,13 +10,14 @@
 //!
 //! ```text
 //!   applied batches ─┬─► ApplyHook, called first so that no request continues with a revoked permission
-//!                    └─► claims, stop requests, jobs, groups, events
+//!                    └─► claims, stop requests, jobs, groups, lists, events
 //! ```
 
 mod claims;
 mod event_log;
 mod group;
 mod keyed;
+mod lists;
 mod lost_leases;
 mod restart;
 
@@ -38,6 +39,7 @@ pub use claims::{ClaimQueue, Offer, QueuedClaim, SharedAttempt, WakeReason};
 pub use event_log::{Event, EventLog, EventPosition, EventSubject, PositionTooOld};
 pub use group::GroupWaiter;
 pub use keyed::{KeyedWaiter, KeyedWaiters};
+pub use lists::{ListKey, ListWaiters};
 pub use restart::ShutdownRecorder;
 
 use raftq_core::rows::batches::GroupChange;
@@ -51,6 +53,7 @@ pub struct Waiters {
     pub settled_jobs: KeyedWaiters<JobId>,
     /// Waits for groups, which also wait for one member in `jobs`.
     pub groups: KeyedWaiters<GroupChange>,
+    pub lists: ListWaiters,
     /// The workflow runs that give up their slot when one of these queues has a ready job.
     pub ready_queues: KeyedWaiters<Arc<str>>,
     pub claims: ClaimQueue,
@@ -91,6 +94,7 @@ impl Waiters {
         self.stops.send_replace(());
         self.jobs.wake_all();
         self.settled_jobs.wake_all();
+        self.lists.wake_all();
         self.events.wake_all();
     }
 
@@ -127,10 +131,12 @@ pub async fn run(
     on_apply(ApplyHook::Missed);
     let _listener = listen(&node, Arc::clone(&waiters), batches, on_apply.clone());
     let mut was_leader = leadership.borrow().role == RaftRole::Leader;
+    let mut list_reader = std::pin::pin!(waiters.lists.read_changed_jobs(&node));
 
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
+            () = &mut list_reader => return,
             () = waiters.claims.wait_for_dispatch() => dispatch_claims(&node, &waiters).await,
             changed = leadership.changed() => {
                 if changed.is_err() {
@@ -204,6 +210,7 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
     }
 
     batch.group_changes.iter().for_each(|change| waiters.groups.wake(change));
+    waiters.lists.wake_affected(batch);
 
     let mut have_settings_changed = false;
     let mut has_stops = false;
@@ -242,6 +249,7 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
 fn wake_all(waiters: &Waiters, index: u64) {
     waiters.jobs.wake_all();
     waiters.settled_jobs.wake_all();
+    waiters.lists.wake_all();
     waiters.stops.send_replace(());
     waiters.claims.record_change_everywhere(index);
 }

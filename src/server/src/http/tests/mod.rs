@@ -28,6 +28,7 @@ mod jobs;
 mod join;
 mod large_jobs;
 mod leases;
+mod list_waits;
 mod metrics;
 mod middleware;
 mod other_work;

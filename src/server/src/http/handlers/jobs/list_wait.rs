@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftq_api::{Field, endpoints::StuckJob};
+use raftq_api::{Field, Filter, Source, endpoints::StuckJob};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Status};
 use tokio::{sync::watch, time::Instant};
@@ -14,12 +14,13 @@ use crate::{
     },
     views::jobs::{
         list::{IdsCursor, ListMode, ListRequest},
+        select::JobSelector,
         stuck,
     },
-    waiters::{KeyedWaiter, is_settled},
+    waiters::{KeyedWaiter, ListKey, is_settled},
 };
 
-/// The minimum interval between state reads while a request waits for a change to any job.
+/// The minimum interval between state reads while a request waits for jobs that it does not name.
 const REREAD_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a request can wait for its jobs before it makes sure that this node is still the leader.
 const CONFIRMATION_DELAY: Duration = Duration::from_millis(10);
@@ -38,6 +39,8 @@ pub enum ListWaiter<'a> {
     Settling(KeyedWaiter<'a, JobId>),
     /// One of the listed jobs changes.
     Changing(KeyedWaiter<'a, JobId>),
+    /// A job changes that has a property of all matches.
+    Related(KeyedWaiter<'a, ListKey>),
     /// Any job changes.
     Anything(watch::Receiver<(u64, u32)>),
 }
@@ -46,6 +49,7 @@ impl<'a> ListWaiter<'a> {
     /// Call this before the first read, so that no change is missed.
     pub fn register(call: &'a ApiRequest, request: &ListRequest) -> Self {
         let waiters = &call.http.waiters;
+        let selection = &request.selection;
         match &request.listing {
             ListMode::ExplicitIds { ids, .. } if awaits_settling(request) => {
                 Self::Settling(waiters.settled_jobs.register_all(ids.clone()))
@@ -53,7 +57,10 @@ impl<'a> ListWaiter<'a> {
             ListMode::ExplicitIds { ids, .. } if follows_own_changes(request) => {
                 Self::Changing(waiters.jobs.register_all(ids.clone()))
             }
-            _ => Self::Anything(waiters.events.subscribe()),
+            // A deleted job is listed as missing, whatever its properties were.
+            ListMode::ExplicitIds { .. } => Self::Anything(waiters.events.subscribe()),
+            _ if selection.filter.as_ref().is_some_and(reads_other_jobs) => Self::Anything(waiters.events.subscribe()),
+            _ => Self::Related(waiters.lists.register(required_keys(selection))),
         }
     }
 
@@ -87,6 +94,7 @@ impl<'a> ListWaiter<'a> {
     pub fn mark_unchanged(&mut self) {
         match self {
             Self::Settling(waiter) | Self::Changing(waiter) => drop(waiter.take_changed()),
+            Self::Related(waiter) => drop(waiter.take_changed()),
             Self::Anything(events) => events.mark_unchanged(),
         }
     }
@@ -125,8 +133,14 @@ impl<'a> ListWaiter<'a> {
         until: Instant,
     ) -> Result<bool, ApiError> {
         match self {
-            Self::Settling(waiter) => Ok(!wait_for_jobs(call, waiter, until).await.is_empty()),
+            Self::Settling(waiter) => Ok(!wait_for_keys(call, waiter, until).await.is_empty()),
             Self::Changing(waiter) => wait_for_match(call, request, waiter, until).await,
+            Self::Related(waiter) => {
+                let next_read_at = Instant::now() + REREAD_INTERVAL;
+                let has_changed = !wait_for_keys(call, waiter, until).await.is_empty();
+                tokio::time::sleep_until(next_read_at.min(until)).await;
+                Ok(has_changed)
+            }
             Self::Anything(events) => {
                 let next_read_at = Instant::now() + REREAD_INTERVAL;
                 let change = call.wait(until, events.changed()).await;
@@ -167,8 +181,30 @@ fn follows_own_changes(request: &ListRequest) -> bool {
     request.selection.filter.is_none() && request.selection.group.is_none()
 }
 
-/// Returns the jobs that have changed, or none if the wait is over.
-async fn wait_for_jobs(call: &ApiRequest, waiter: &KeyedWaiter<'_, JobId>, until: Instant) -> Vec<JobId> {
+/// Returns whether the filter can begin to match a job because other jobs have changed.
+fn reads_other_jobs(filter: &Filter) -> bool {
+    filter.fields().iter().any(|field| field.source() == Source::State)
+}
+
+/// Returns properties of which every match has one. The more specific a property is, the fewer jobs wake the request.
+fn required_keys(selection: &JobSelector) -> Vec<ListKey> {
+    let specific = [
+        selection.unique.as_deref().map(|key| ListKey::UniqueKey(key.into())),
+        selection.group.as_deref().map(|group| ListKey::Group(group.into())),
+        selection.name.as_deref().map(|name| ListKey::Name(name.into())),
+        selection.queue.as_deref().map(|queue| ListKey::Queue(queue.into())),
+        selection.tenant.as_deref().map(|tenant| ListKey::Tenant(tenant.into())),
+    ];
+    match specific.into_iter().flatten().next() {
+        Some(key) => vec![key],
+        None => {
+            Status::ALL.into_iter().filter(|status| selection.includes_status(*status)).map(ListKey::Status).collect()
+        }
+    }
+}
+
+/// Returns the keys that have changed, or none if the wait is over.
+async fn wait_for_keys<K: Clone + Ord>(call: &ApiRequest, waiter: &KeyedWaiter<'_, K>, until: Instant) -> Vec<K> {
     while Instant::now() < until && !call.http.waiters.is_shut_down() {
         let woken = waiter.changed().notified();
         let changed = waiter.take_changed();
@@ -187,7 +223,7 @@ async fn wait_for_match(
     until: Instant,
 ) -> Result<bool, ApiError> {
     loop {
-        let changed = wait_for_jobs(call, waiter, until).await;
+        let changed = wait_for_keys(call, waiter, until).await;
         // If all jobs have changed, the probe would be the whole read.
         if changed.is_empty() || changed.len() == waiter.keys().len() {
             return Ok(!changed.is_empty());
