@@ -95,6 +95,6 @@ function facts(attempt) {
  */
 function downloadLink({ id }, op, { lease, attempt, run }, stream) {
   const selector = lease ? `lease=${lease}` : `op=${op.index}&attempt=${attempt}`;
-  const href = urlOf(`/v1/jobs/${id}/output/${stream}?${selector}`);
+  const href = urlOf(`/v1/jobs/${id}/output/${stream}?${selector}&partial=true`);
   return h("a", { href, download: `job-${id}-run-${run ?? attempt}-${stream}.txt` }, "Download");
 }

@@ -65,6 +65,6 @@ export function written(id, name) {
     const which = lease ? `lease=${lease}` : `op=${op}&attempt=${attempt}`;
     node.hidden = !(bytes > SHORT);
     put(label, `${size(bytes ?? 0)} in total`);
-    for (const link of [download, open]) link.setAttribute("href", urlOf(`/v1/jobs/${id}/output/${name}?${which}`));
+    for (const link of [download, open]) link.setAttribute("href", urlOf(`/v1/jobs/${id}/output/${name}?${which}&partial=true`));
   } };
 }

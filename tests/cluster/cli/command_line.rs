@@ -191,6 +191,31 @@ fn retry_reports_skipped_jobs() {
 }
 
 #[test]
+fn read_output_after_its_files_are_evicted_fails_instead_of_replacing_bytes() {
+    let cluster = Cluster::of_one();
+    let commands = [r"printf 'a\377b'", r"printf 'a\377'", r"printf '\377'", "seq 5000"];
+    for command in commands {
+        assert_eq!(raftq(&cluster, &["submit", "--wait", "--shell", command]).code, 0);
+    }
+    let object: serde_json::Value = serde_json::from_str(&raftq(&cluster, &["--json", "logs", "4"]).stdout).unwrap();
+    assert_eq!(object["stdout"], (1..=5000).map(|number| format!("{number}\n")).collect::<String>());
+
+    cluster.node(1).kill();
+    std::fs::remove_dir_all(cluster.node(1).data_dir().join("output")).unwrap();
+    cluster.heal();
+
+    let gap = "... omitting 1 bytes ...\n";
+    for (id, expected) in [("1", format!("a\n{gap}b")), ("2", format!("a\n{gap}")), ("3", gap.to_owned())] {
+        for arguments in [&["logs", id][..], &["logs", "-f", id]] {
+            let output = raftq(&cluster, arguments);
+            assert_eq!((output.code, &output.stdout), (1, &expected), "{arguments:?}: {}", output.stderr);
+        }
+        assert_eq!(raftq(&cluster, &["logs", id, "--tail", "5"]).code, 0);
+        cluster.client().get(&format!("/v1/jobs/{id}/output/stdout")).assert_error(409, "conflict");
+    }
+}
+
+#[test]
 fn read_whole_stream_with_gap_fails_and_names_the_way_out() {
     let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).set_shell_prelude("export RAFTQ_OUTPUT_STREAM_MB=2");
@@ -203,7 +228,7 @@ fn read_whole_stream_with_gap_fails_and_names_the_way_out() {
     assert_says(&followed, "with --stdout FILE");
 
     assert_eq!(raftq(&cluster, &["submit", "--wait", "true"]).code, 0);
-    for command in ["logs 1", "logs 1 --grep ^1$", "logs 1 2", "logs -f 1 2", "show 1 --output"] {
+    for command in ["logs 1", "logs 1 --grep ^1$", "logs 1 2", "logs -f 1 2", "show 1 --output", "--json logs 1"] {
         let output = raftq(&cluster, &command.split(' ').collect::<Vec<_>>());
         assert_eq!(output.code, 1, "{command}: {}", output.stderr);
         assert_says(&output, "the stdout of job 1 is incomplete");

@@ -173,6 +173,10 @@ pub struct StreamQuery {
     #[serde(skip_serializing_if = "is_default")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub follow: bool,
+    /// Accepts a stream with gaps, and marks each with the line `... omitting N bytes ...`.
+    #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub partial: bool,
 }
 
 /// The parameters of [`KeepStdout`](super::KeepStdout) and [`KeepStderr`](super::KeepStderr).

@@ -267,7 +267,7 @@ impl Operation {
             ("raftq-attempt", "The attempt, as OP.ATTEMPT. Absent if the job has not run."),
             ("raftq-lease", "The lease of that attempt."),
             ("raftq-unasked", "Unreachable members that may have the missing bytes."),
-            ("raftq-incomplete", "`true` if the stream has gaps or replaced bytes, or if its worker was lost."),
+            ("raftq-incomplete", "`true` if the stream has gaps, or if its worker was lost."),
             ("etag", "Identifies a finished attempt. The tag is weak if the body marks missing bytes."),
         ] {
             self = self.response_header(name, description);

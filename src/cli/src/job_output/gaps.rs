@@ -11,3 +11,9 @@ pub fn report(context: &CliContext, job: u64, name: StreamName, missing: u64) {
          start or end, use `raftq logs {job}` with --head N or --tail N; to keep all output, submit jobs with --{name} FILE"
     ));
 }
+
+/// Returns the line that stands for the bytes that are missing at this offset.
+pub fn marker(offset: u64, missing: u64) -> String {
+    let line_end = if offset == 0 { "" } else { "\n" };
+    format!("{line_end}... omitting {missing} bytes ...\n")
+}

@@ -2,11 +2,11 @@
 //!
 //! `print` reads the output that already exists, and `follow` streams the output of a job until it finishes.
 
-mod excerpt;
 mod filter;
 mod follow;
 mod gaps;
 mod job_log;
+mod json_object;
 mod print;
 mod printer;
 

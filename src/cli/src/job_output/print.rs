@@ -10,10 +10,9 @@ use raftq_api::{Field, endpoints::SelectPurpose};
 use raftq_types::job::is_command;
 
 use super::{
-    excerpt,
     filter::{LineMatcher, OutputFilter},
     follow::follow_filtered,
-    gaps, job_log,
+    gaps, job_log, json_object,
 };
 use crate::{
     context::CliContext,
@@ -47,9 +46,8 @@ pub async fn print_selection(
 ) -> CliResult {
     let ids = resolve_selector::resolve_for_printing(context, jobs, purpose).await?;
 
-    // The JSON object stays compatible with the first release.
     if context.output.is_json() && selection.is_everything() && head.is_none() && !ids.is_empty() {
-        return excerpt::print_all(context, &ids).await;
+        return json_object::print_all(context, &ids).await;
     }
 
     let has_headers = context.output.is_terminal() && (ids.len() > 1 || jobs.is_by_property());
@@ -324,8 +322,7 @@ fn mark_gap(sink: &mut LineSink<'_>, selection: &OutputFilter, requested: u64, r
     }
 
     let missing = received - requested;
-    let line_end = if requested == 0 { "" } else { "\n" };
-    sink.put(format!("{line_end}... omitting {missing} bytes ...\n").as_bytes())?;
+    sink.put(gaps::marker(requested, missing).as_bytes())?;
     Ok(missing)
 }
 

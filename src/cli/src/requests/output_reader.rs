@@ -106,7 +106,13 @@ impl OutputStream {
     pub async fn read(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
         match self.fetch(context, range).await? {
             // The entire range is missing.
-            StreamChunk::Empty { next: Some(next), .. } => self.fetch(context, ByteRange::From(next)).await,
+            StreamChunk::Empty { next: Some(next), .. } => match self.fetch(context, ByteRange::From(next)).await? {
+                // The gap reaches the end of the stream.
+                StreamChunk::Empty { attempt_ref, absent, .. } => {
+                    Ok(StreamChunk::Bytes { begins: next, bytes: Bytes::new(), total: Some(next), attempt_ref, absent })
+                }
+                chunk => Ok(chunk),
+            },
             chunk => Ok(chunk),
         }
     }
@@ -172,7 +178,7 @@ pub async fn find_last_lines(
 
         // Lines before a gap cannot be counted.
         let end = start + bytes.len() as u64;
-        if let Some(gap_end) = scanned_from.filter(|offset| *offset != end) {
+        if let Some(gap_end) = scanned_from.filter(|offset| *offset != end || bytes.is_empty()) {
             let name = stream.name.as_str();
             context.output.note(&format!("earlier lines in the {name} of job {} are not available", stream.job));
             return Ok((gap_end, attempt));

@@ -277,7 +277,7 @@ struct InlineOutput {
     total: Option<u64>,
     /// Whether the stream is finished and `parts` contains all of it.
     is_whole: bool,
-    /// Whether `parts` has question marks in place of bytes that are not valid UTF-8.
+    /// Whether the record has replaced bytes that are not valid UTF-8, so that `parts` lacks them.
     is_lossy: bool,
     source: RecordedText,
 }
@@ -315,7 +315,7 @@ impl InlineOutput {
         let total = Written::total_of_kept(text);
         let is_lossy = text.contains(REPLACEMENT_CHARACTER);
         let is_whole = written.is_whole() && total.is_some() && !is_lossy;
-        let parts = written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into();
+        let parts = written.parts().into_iter().flat_map(|(begins, part)| exact_ends(begins, part)).collect();
         Self { parts, total, is_whole, is_lossy, source: RecordedText::Retained }
     }
 
@@ -329,7 +329,7 @@ impl InlineOutput {
         // from a file.
         let known = text.split(REPLACEMENT_CHARACTER).next().unwrap_or_default();
         Self {
-            parts: vec![(begins, to_original_bytes(known))],
+            parts: vec![(begins, Bytes::copy_from_slice(known.as_bytes()))],
             total: Some(begins + known.len() as u64),
             ..Self::default()
         }
@@ -354,13 +354,16 @@ fn contiguous_end(ranges: &[(u64, u64)], from: u64) -> u64 {
     offset
 }
 
-/// Converts text to bytes, with a question mark for each non-text byte that the record replaced.
-fn to_original_bytes(text: &str) -> Bytes {
-    if text.contains(REPLACEMENT_CHARACTER) {
-        text.replace(REPLACEMENT_CHARACTER, "?").into()
-    } else {
-        Bytes::copy_from_slice(text.as_bytes())
-    }
+/// Returns the text before the first and after the last replaced byte, each with its offset. What lies between them is
+/// one gap, because binary output would otherwise have thousands.
+fn exact_ends(begins: u64, text: &str) -> Vec<(u64, Bytes)> {
+    let bytes = |text: &str| Bytes::copy_from_slice(text.as_bytes());
+    let mut pieces = text.split(REPLACEMENT_CHARACTER);
+    let first = pieces.next().map(|first| (begins, bytes(first)));
+
+    let end = begins + text.chars().map(original_char_length).sum::<u64>();
+    let last = pieces.next_back().map(|last| (end - last.len() as u64, bytes(last)));
+    first.into_iter().chain(last).collect()
 }
 
 fn original_char_length(char: char) -> u64 {

@@ -205,8 +205,12 @@ async fn lost_output_is_counted() {
     finish(&cluster, attempt, report_with_tail(&text)).await;
     close_files(&cluster, 0, attempt);
 
+    for query in ["", "?follow=true", "?from=5000"] {
+        cluster.get(0, &format!("{}{query}", stdout_path(attempt.job))).await.assert_error(409, "conflict");
+    }
+
     // A marker replaces the gap. The ETag is weak, because a download cannot resume after the marker.
-    let whole = cluster.get(0, &stdout_path(attempt.job)).await;
+    let whole = cluster.get(0, &format!("{}?partial=true", stdout_path(attempt.job))).await;
     let expected = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], tail_start - 5000, &text[tail_start..]);
     assert_output(whole.text.as_bytes(), &expected);
     whole.assert_header("raftq-incomplete", "true");
@@ -534,6 +538,21 @@ async fn follow_is_aborted_if_job_is_deleted_before_the_end_is_read() {
     assert_eq!(next_chunk(&mut body).await, "start");
 
     finish(&cluster, attempt, json!({ "stdout": "start and end", "remove": true })).await;
+
+    assert!(timeout(TEST_TIMEOUT, body.collect()).await.expect("the stream ends").is_err());
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follow_is_aborted_at_a_gap() {
+    let cluster = TestCluster::formed(1).await;
+    let attempt = start_attempt(&cluster).await;
+    write_file(&cluster, 0, attempt, 0, "line 1\n");
+    let mut body = follow(&cluster, 0, attempt.job).await;
+    assert_eq!(next_chunk(&mut body).await, "line 1\n");
+
+    finish(&cluster, attempt, report_with_tail(&numbered_lines(2000))).await;
+    close_files(&cluster, 0, attempt);
 
     assert!(timeout(TEST_TIMEOUT, body.collect()).await.expect("the stream ends").is_err());
     cluster.end().await;

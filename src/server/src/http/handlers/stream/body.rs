@@ -19,7 +19,7 @@ use crate::http::{
 pub enum OnGap {
     /// Insert a line with the number of missing bytes.
     Mark,
-    /// Abort the response, because it has promised exact offsets.
+    /// Abort the response, so that it does not pass for the whole stream.
     Abort,
 }
 
@@ -41,13 +41,13 @@ impl BodyReader {
     }
 
     /// Reads from `from` until the attempt finishes. The stream is known to have at least `length` bytes.
-    pub fn following(call: ApiRequest, reader: OutputReader, from: u64, length: u64) -> Self {
+    pub fn following(call: ApiRequest, reader: OutputReader, from: u64, length: u64, on_gap: OnGap) -> Self {
         let key = (reader.attempt_id(), reader.stream());
         let contents = OutputCursor::following(&call.http, reader.clone(), length).into_contents();
         let subscription = call.http.output_watchers.subscribe(key, length, contents);
         let cursor = OutputCursor::following(&call.http, reader, from);
         let catch_up_to = subscription.start.max(length);
-        Self { subscription: Some(subscription), catch_up_to, ..Self::new(call, cursor, OnGap::Mark) }
+        Self { subscription: Some(subscription), catch_up_to, ..Self::new(call, cursor, on_gap) }
     }
 
     pub fn into_body(self) -> Body {

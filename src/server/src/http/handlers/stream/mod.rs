@@ -49,7 +49,7 @@ static ATTEMPT: HeaderName = HeaderName::from_static("raftq-attempt");
 static LEASE: HeaderName = HeaderName::from_static("raftq-lease");
 /// Unreachable members that may have the missing bytes.
 static UNREACHABLE_MEMBERS: HeaderName = HeaderName::from_static("raftq-unasked");
-/// Present if the stream has gaps or replaced bytes, or if its end may have been lost with its worker.
+/// Present if the stream has gaps, or if its end may have been lost with its worker.
 static INCOMPLETE: HeaderName = HeaderName::from_static("raftq-incomplete");
 const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -146,7 +146,11 @@ async fn follow_first_attempt(
 ) -> io::Result<Option<BodyReader>> {
     let Some(chosen) = wait_for_attempt(&call, id, params).await? else { return Ok(None) };
     let reader = OutputReader::new(&call.http, &chosen, stream);
-    Ok(Some(BodyReader::following(call, reader, params.from, 0)))
+    Ok(Some(BodyReader::following(call, reader, params.from, 0, requested_on_gap(params))))
+}
+
+fn requested_on_gap(params: StreamQuery) -> OnGap {
+    if params.partial { OnGap::Mark } else { OnGap::Abort }
 }
 
 /// Waits, without polling, until the job starts. Returns `None` if the job finishes or is deleted first, or if the
@@ -203,6 +207,11 @@ async fn attempt_response(
     let mut response = match range.filter(|_| !params.follow && params.from == 0) {
         Some(range) => partial_response(call, chosen, reader, extent, range).await?,
         None => {
+            // A follower waits for the bytes that a worker or an unreachable member can still supply.
+            let can_wait = params.follow && (chosen.record.is_none() || !unasked.is_empty());
+            if !is_complete && !params.partial && !can_wait {
+                return Err(gap_error(&reader, extent, params.from));
+            }
             if !is_complete {
                 // The line that marks a gap shifts all later bytes, so a download must not resume from this body.
                 etag = etag.map(|etag| format!("W/{etag}"));
@@ -210,7 +219,7 @@ async fn attempt_response(
 
             let length = (is_complete && !params.follow).then_some(extent.end.saturating_sub(params.from));
             // The line that marks a gap could push the end of the output beyond an announced length.
-            let on_gap = if length.is_some() { OnGap::Abort } else { OnGap::Mark };
+            let on_gap = if length.is_some() { OnGap::Abort } else { requested_on_gap(params) };
             let mut response = full_body(call, reader, extent, params, on_gap).into_response();
             if let Some(length) = length {
                 response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
@@ -234,9 +243,23 @@ async fn attempt_response(
     Ok(response)
 }
 
+fn gap_error(reader: &OutputReader, extent: Extent, from: u64) -> ApiError {
+    let offset = if extent.begins > from { from } else { extent.whole_to };
+    let message = format!(
+        "the output of job {} is incomplete: it lacks bytes at offset {offset}, which no reachable node stores; to read \
+         the rest, add `partial=true` or request a range",
+        reader.attempt_id().job
+    );
+    let mut error = ErrorBody::new(ErrorCode::Conflict.as_str(), message);
+    if !reader.unasked.is_empty() {
+        error = error.with("unasked", member_list(&reader.unasked));
+    }
+    ApiError::Http(error)
+}
+
 fn full_body(call: ApiRequest, reader: OutputReader, extent: Extent, params: StreamQuery, on_gap: OnGap) -> Body {
     if params.follow {
-        return BodyReader::following(call, reader, params.from, extent.end).into_body();
+        return BodyReader::following(call, reader, params.from, extent.end, on_gap).into_body();
     }
     let cursor = OutputCursor::bounded(&call.http, reader, params.from, extent.end);
     BodyReader::new(call, cursor, on_gap).into_body()
@@ -263,7 +286,7 @@ async fn partial_response(
         // A running command may simply not have written these bytes yet.
         let is_missing =
             chosen.record.is_some() && (extent.begins > first || extent.end == 0 || !reader.is_confirmed(extent));
-        let mut error = empty_range_error(chosen, extent, total);
+        let mut error = empty_range_error(chosen, extent, first, total);
         if is_missing && !reader.unasked.is_empty() {
             error = error.with("unasked", member_list(&reader.unasked));
         }
@@ -284,9 +307,9 @@ async fn partial_response(
     Ok(response)
 }
 
-/// The error's `next` is the offset of the next available byte, if there is one.
-fn empty_range_error(chosen: &SelectedAttempt, extent: Extent, total: Option<u64>) -> ErrorBody {
-    let next = (extent.begins < extent.end).then_some(extent.begins);
+/// The error's `next` is the offset of the next available byte, or the stream's length if its last bytes are missing.
+fn empty_range_error(chosen: &SelectedAttempt, extent: Extent, first: u64, total: Option<u64>) -> ErrorBody {
+    let next = (extent.begins < extent.end || total.is_some_and(|total| first < total)).then_some(extent.begins);
     ErrorBody::new(ErrorCode::Invalid.as_str(), "the requested range is empty")
         .with("field", "range")
         .with("op", chosen.op)
