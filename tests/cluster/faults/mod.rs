@@ -6,6 +6,7 @@ mod damage;
 mod guarantees;
 mod isolation;
 mod low_space;
+mod memory;
 mod network;
 mod outages;
 mod overload;

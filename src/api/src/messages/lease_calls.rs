@@ -6,7 +6,7 @@ use raftq_types::{command, refusal::Refusal};
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::{claim::ClaimRequest, leases::LeaseItem};
+use super::{claim::ClaimRequest, lease_conversion::LOG_ENTRIES_MAX, leases::LeaseItem};
 use crate::json::{decode::decode, object};
 
 /// A decoded call.
@@ -25,16 +25,21 @@ impl LeaseCalls {
     }
 
     /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
-    /// valid.
+    /// valid, or if the valid items have too many log entries.
     pub fn apart(mut self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
         let mut valid = Vec::with_capacity(self.items.len());
         let mut rejected = self.malformed;
+        let mut log_entries = 0;
         for (index, item) in self.items.iter_mut().enumerate() {
             if rejected.contains_key(&index) {
                 continue;
             }
+            let entries = item.log.len() + item.log_with_values.len();
             match item.take_call() {
-                Ok(item) => valid.push(item),
+                Ok(item) => {
+                    log_entries += entries;
+                    valid.push(item);
+                }
                 Err(refusal) => drop(rejected.insert(index, refusal)),
             }
         }
@@ -43,6 +48,13 @@ impl LeaseCalls {
             && let Some((index, refusal)) = rejected.pop_first()
         {
             return Err(refusal.within(&format!("items[{index}]")));
+        }
+        if log_entries > LOG_ENTRIES_MAX {
+            let message = format!(
+                "cannot store {log_entries} log entries at once: the limit is {LOG_ENTRIES_MAX}; send the calls in \
+                 several requests"
+            );
+            return Err(Refusal::TooLarge { message: message.into() });
         }
         Ok((valid, rejected))
     }

@@ -22,8 +22,9 @@ use crate::{
     plain_text::to_single_line,
 };
 
-/// Each entry is a row, and a touch is never postponed. The Python client sends up to 1 MiB of lines, which is fewer.
-const LOG_ENTRIES_MAX: usize = 100_000;
+/// The limit for a call, and for all calls of a request. Each entry is a row, and a touch is never postponed. Clients
+/// send fewer in one call, and split a request that is too large.
+pub(super) const LOG_ENTRIES_MAX: usize = 100_000;
 
 impl LeasesRequest {
     pub fn items_into_queue(items: Vec<LeaseItem>) -> Result<Vec<command::LeaseItem>, Refusal> {

@@ -107,5 +107,9 @@ async fn request_with_too_many_values_or_log_lines_is_rejected() {
     let lines = list(r#"{"text":""}"#, 100_001);
     let touch = format!(r#"{{"items": [{{"job": {id}, "lease": {lease}, "do": "touch", "log": [{lines}]}}]}}"#);
     cluster.post(0, "/v1/leases", &touch).await.assert_invalid("items[0].log");
+
+    let lines = list(r#"{"text":""}"#, 50_001);
+    let touches = list(&format!(r#"{{"job": {id}, "lease": {lease}, "do": "touch", "log": [{lines}]}}"#), 2);
+    cluster.post(0, "/v1/leases", &format!(r#"{{"items": [{touches}]}}"#)).await.assert_error(413, "too_large");
     cluster.end().await;
 }

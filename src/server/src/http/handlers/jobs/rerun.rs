@@ -11,7 +11,7 @@ use raftq_core::{
     query::revisions,
     rows::{Row, RowKey, RowReader, batches::read_memberships},
 };
-use raftq_raft::{REQUEST_BYTES_MAX, StateView};
+use raftq_raft::StateView;
 use raftq_types::{
     access::{Role, denial::Denial},
     applied::{CommandResponse, Submitted},
@@ -25,6 +25,7 @@ use raftq_types::{
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use tokio::sync::Semaphore;
 
 use super::{
     read::find,
@@ -47,6 +48,11 @@ use crate::{
         stepwise::Stepwise,
     },
 };
+
+/// A rerun is one log entry, of which every node briefly holds about six copies.
+const RERUN_BYTES_MAX: usize = 32 << 20;
+/// The bytes of all reruns in progress. A request is small, so nothing else limits how much concurrent ones load.
+static LOADED_BYTES: Semaphore = Semaphore::const_new(RERUN_BYTES_MAX);
 
 /// [`raftq_api::RerunRequest`] with a patch, which stays text so that the user's numbers keep their precision.
 #[derive(Default, Deserialize)]
@@ -90,12 +96,20 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 
     let view = call.view().await?;
     let requested = request.ids.clone();
-    let (call, originals, (positions, jobs)) = run_blocking(move || {
+    let (call, originals, bytes) = run_blocking(move || {
         let originals = Originals::find(&call, &view, &requested);
         // The jobs know their sizes, so no more is loaded than can be submitted.
         let jobs = originals.ids.iter().filter_map(|id| find(&call, &view, *id, &[]).ok());
-        check_size(jobs.map(|found| found.value.job.spec_bytes as usize).sum())?;
+        let bytes: usize = jobs.map(|found| found.value.job.spec_bytes as usize).sum();
+        Ok((call, originals, bytes))
+    })
+    .await?;
+    check_size(bytes)?;
 
+    let loading = tokio::time::timeout_at(call.context.deadline, LOADED_BYTES.acquire_many(bytes as u32));
+    let _permit = loading.await.map_err(|_| call.http.backlog_error())?;
+    let view = call.view().await?;
+    let (call, originals, (positions, jobs)) = run_blocking(move || {
         let copies = build_copies(&call, &view, &originals.ids);
         check_size(codec::encoded_len(&copies.1))?;
         Ok((call, originals, copies))
@@ -130,14 +144,14 @@ fn check_job_count(count: usize) -> Result<(), ApiError> {
 }
 
 fn check_size(bytes: usize) -> Result<(), ApiError> {
-    if bytes <= REQUEST_BYTES_MAX {
+    if bytes <= RERUN_BYTES_MAX {
         return Ok(());
     }
     let message = format!(
         "cannot rerun {} MiB of jobs at once: the limit is {} MiB; rerun them in smaller selections, each with its \
          dependents",
         bytes.div_ceil(1 << 20),
-        REQUEST_BYTES_MAX >> 20
+        RERUN_BYTES_MAX >> 20
     );
     Err(ApiError::new(ErrorCode::TooLarge, message))
 }
