@@ -23,6 +23,8 @@ class JoinedCluster(Cluster):
 
         self.ports: dict[int, MemberPorts] = {node: self._reserve_ports() for node in range(1, size + 1)}
         self.addresses = {node: f"{HOST}:{ports.api}" for node, ports in self.ports.items()}
+        #: Further environment variables of single nodes.
+        self.node_variables: dict[int, Mapping[str, str]] = {}
         self.ca = directory / "api-ca.pem"
         self.admin_token_file = directory / "node1/admin/token"
 
@@ -57,10 +59,9 @@ class JoinedCluster(Cluster):
         command += ["--peer", f"{HOST}:{ports.peer}", "--advertise-peer", f"{HOST}:{ports.advertised_peer}"]
         # With tokens, the pool would otherwise need a second user, and therefore root.
         command += ["--commands-same-user", "true"]
+        environment = {**self._environment, **self.node_variables.get(node, {})}
         with (self.directory / f"node{node}.log").open("ab") as log:
-            self.processes[node] = subprocess.Popen(
-                command, env=self._environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
-            )
+            self.processes[node] = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
     def administer(self, *arguments: str) -> str:
         return self._run_setup("--credentials", str(self.admin_token_file.parent), *arguments)

@@ -47,12 +47,15 @@ static int fault(const char *name, long long *number) {
     return 1;
 }
 
+// A busy node reads the clock too often for the system calls that this takes.
+#ifndef ONLY_DISKS
 int clock_gettime(clockid_t clock, struct timespec *now) {
     long long seconds = 0;
     int result = syscall(SYS_clock_gettime, clock, now);
     if (clock == CLOCK_REALTIME && fault("jump", &seconds)) now->tv_sec += seconds;
     return result;
 }
+#endif
 
 static void wait_for_disk(void) {
     long long ms = 0;

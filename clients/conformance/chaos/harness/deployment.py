@@ -19,9 +19,10 @@ from runner.workflows import DAY_MS
 
 from ..situations import Coverage
 from .api import Api
+from .disks import Disks
 from .history import History
 from .network import ClientNetwork, PeerNetwork
-from .resources import ALLOCATOR_VARIABLES
+from .resources import ALLOCATOR_VARIABLES, CACHE_VARIABLES
 
 POOL_QUEUE = "default"
 COMMAND_QUEUE = "commands"
@@ -74,6 +75,8 @@ class Deployment:
 
         self.cluster = resources.enter_context(closing(JoinedCluster(directory, variables=ALLOCATOR_VARIABLES)))
         self.cluster.set_up()
+        self.disks = Disks(directory / "disks")
+        self.cluster.node_variables = {node: self.disks.variables(node) | CACHE_VARIABLES for node in self.cluster.addresses}
         self.peer_network = resources.enter_context(closing(PeerNetwork(self.cluster)))
         self.cluster.start()
         self.client_network = resources.enter_context(closing(ClientNetwork(self.cluster, seed, self.coverage)))

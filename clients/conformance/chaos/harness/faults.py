@@ -1,4 +1,4 @@
-"""Kills, stops, freezes and partitions processes, and repairs each fault after a while."""
+"""Kills, stops, freezes and partitions processes, hangs disks, and repairs each fault after a while."""
 
 import random
 import signal
@@ -15,6 +15,8 @@ from ..promises import Promise, Verdict
 from .deployment import LEASE_MS, Deployment
 
 MESSAGE_LOSS = 0.02
+#: A leader whose disk hangs for five seconds transfers leadership, so some hangs end before that and some after.
+HANG_S = (2, 7)
 
 
 class Faults:
@@ -29,7 +31,7 @@ class Faults:
 
     @contextmanager
     def injected(self) -> Iterator[None]:
-        node_faults = list(product(["kill", "stop", "freeze", "partition"], ["leader", "any"]))
+        node_faults = list(product(["kill", "stop", "freeze", "partition", "hang the disk of"], ["leader", "any"]))
         worker_faults = list(product(["kill", "stop", "freeze"], self._deployment.workers))
 
         self._deployment.client_network.loss = MESSAGE_LOSS
@@ -77,6 +79,10 @@ class Faults:
                 cluster.freeze(node)
             case "partition":
                 self._deployment.peer_network.isolated = node
+            case "hang the disk of":
+                with self._deployment.disks.hung(node):
+                    time.sleep(choices.uniform(*HANG_S))
+                return
         time.sleep(choices.uniform(1, 2.5))
 
         self._deployment.peer_network.isolated = None

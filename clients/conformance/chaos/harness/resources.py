@@ -10,8 +10,8 @@ from statistics import median
 SLOWDOWN = 0.5
 #: Growth up to these amounts is noise from allocators and connection pools.
 NOISE = {"MiB": 16, "descriptors": 32}
-#: Apart from its store, a node fills its log cache and its event log up to about this size, slowly under a light load.
-NODE_CACHES_MIB = 96
+#: With the default bound, the caches of a node would fill throughout a soak on a slow machine, which looks like a leak.
+CACHE_VARIABLES = {"RAFTQ_TEST_CACHE_MB": "16"}
 #: After a large block is freed, glibc raises this threshold, and each arena then keeps megabytes of free memory. Large values
 #: reach the arenas one by one, which looks like a leak. A fixed threshold returns that memory, but not a block that is in use.
 ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(128 * 1024)}
@@ -43,8 +43,6 @@ class ResourceMonitor:
 
     def _keeps_growing(self, name: str, unit: str) -> bool:
         early, middle, late = self._thirds(name, unit)
-        if (name, unit) == ("node", "MiB") and late < NODE_CACHES_MIB:
-            return False
         # A single jump is not a trend. For example, a node has more connections while it is the leader.
         return middle - early > NOISE[unit] and late - middle > max(NOISE[unit], (middle - early) * SLOWDOWN)
 

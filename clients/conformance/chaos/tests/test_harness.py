@@ -2,12 +2,14 @@
 
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, nullcontext
 from types import SimpleNamespace
 
 import pytest
 from joined_cluster import JoinedCluster
 
+from chaos.harness.disks import Disks
 from chaos.harness.network import PeerNetwork
 from chaos.harness.resources import ResourceMonitor
 from runner.polling import until
@@ -25,7 +27,7 @@ for line in sys.stdin:
     blocks.append(b"x" * int(line))
     print(flush=True)
 """
-GROWTH_BYTES = 40 << 20
+GROWTH_BYTES = 20 << 20
 
 
 def test_partition_of_leader_elects_another_node(tmp_path):
@@ -37,6 +39,20 @@ def test_partition_of_leader_elects_another_node(tmp_path):
             others = set(cluster.addresses) - {network.isolated}
 
             assert until("another leader", lambda: any(map(cluster.is_leader, others)))
+
+
+def test_hung_disk_of_leader_elects_another_node(tmp_path):
+    disks = Disks(tmp_path / "disks")
+    with closing(JoinedCluster(tmp_path)) as cluster, ThreadPoolExecutor() as pool:
+        cluster.node_variables = {node: disks.variables(node) for node in cluster.addresses}
+        cluster.start()
+        leader = cluster.leader()
+        others = set(cluster.addresses) - {leader}
+
+        with disks.hung(leader):
+            write = pool.submit(cluster.request, "POST", "/v1/jobs", {"kind": "x"})
+            until("another node to lead", lambda: any(map(cluster.is_leader, others)))
+            assert write.result()["results"][0]["id"] == 1
 
 
 @pytest.mark.parametrize(("opened", "leaks"), [((50, 50, 50), 1), ((50, 50, 20), 0)])
