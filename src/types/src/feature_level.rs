@@ -345,6 +345,8 @@ rules! {
         keys_separate_work,
         /// The limit on live jobs also bounds their memory.
         live_jobs_fit_in_memory,
+        /// Jobs are indexed by their output files, so that a replacing job can start its file afresh.
+        replacements_restart_output,
         /// A schedule's run stays due during a drain, instead of being rejected and skipped.
         drains_postpone_runs,
         /// A schedule records the occurrences that submit no job. Its backfills take turns, as do all of its jobs if they

@@ -21,5 +21,6 @@ mod states;
 mod submit_options;
 mod sweeps;
 mod terminal_views;
+mod tracked_files;
 mod workflow_repair;
 mod workflows;

@@ -90,6 +90,7 @@ pub fn task(lease: u64, kind: &str, args: Value) -> Task {
         checkpoint: None,
         results: None,
         keep_output: false,
+        replaces_stdout: false,
         needs_ram_mb: 0,
         scheduled_at: None,
         grace_ms: None,

@@ -449,4 +449,7 @@ pub struct ClaimedOp {
     /// The time limit of each attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout_ms: Option<u64>,
+    /// Whether the first attempt must empty the `stdout_file`, which has the output of a replaced job. Absent if false.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub replaces_stdout: bool,
 }

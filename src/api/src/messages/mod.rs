@@ -29,6 +29,7 @@ pub mod cluster_status;
 pub mod demand;
 pub mod failures;
 pub mod field_type;
+pub mod files;
 pub mod groups;
 pub mod health;
 pub mod job;

@@ -6,6 +6,7 @@ use raftq_types::spec::derived_key::is_digest;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use super::files::FileRecord;
 use crate::{Depends, JobId};
 
 /// Rows of a table.
@@ -24,6 +25,9 @@ pub struct PlanRequest {
     /// The groups that will lose members. For these, `listed` includes the jobs of the runs that a backfill repeats.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pruned_groups: Vec<Arc<str>>,
+    /// Requests the `files` of these dependencies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files_of: Vec<Depends>,
     /// Requests a page of `listed`, after this ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub list_after: Option<JobId>,
@@ -45,6 +49,9 @@ pub struct RowVersion {
     /// Whether `key` is a job's unique key even if the row has a revision.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_unique_key: bool,
+    /// Whether the row's job must be replaced because of its files.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_outdated: bool,
     /// The row's dependencies. A job with other inputs is replaced, unless the row has neither dependencies nor a
     /// revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -96,6 +103,12 @@ pub struct PlanResponse {
     /// The user's live jobs that can read a result of the jobs in `dependents_of`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents: Vec<ExistingJob>,
+    /// For each entry of `files_of`, the files that its jobs write, and those of all jobs on which they depend.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub files: Vec<Vec<Arc<str>>>,
+    /// Whether a submission can have `files`. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub records_files: Option<bool>,
 }
 
 /// What submitting one row would do.
@@ -130,6 +143,12 @@ pub struct RowPlan {
     /// The groups that still count that job, although the row no longer names them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_groups: Vec<Arc<str>>,
+    /// Whether that job has succeeded. Omitted if false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub succeeded: Option<bool>,
+    /// That job's record of its files, if it has one and is the user's own.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub files: Option<Box<FileRecord>>,
 }
 
 /// A job that a submission may replace or remove.

@@ -18,6 +18,7 @@ use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
 use serde_json::value::RawValue;
 use xxhash_rust::xxh3::xxh3_128;
 
+use super::files::FileRecord;
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
@@ -90,6 +91,9 @@ pub(crate) struct DecodedBatch<S> {
     /// Rejects all jobs if any job is rejected.
     #[serde(default, deserialize_with = "object::or_absent")]
     atomic: bool,
+    /// With `revisions`, one record per job. A job is also replaced if its inputs have changed, and a job that is kept
+    /// takes the new record.
+    files: Option<Vec<FileRecord>>,
     /// Skips a job if a job with the same unique key has succeeded and still exists. A waiting or failed job with the
     /// key takes the new settings, or is replaced if the dependencies have changed.
     #[serde(default, deserialize_with = "object::or_absent")]
@@ -189,6 +193,9 @@ impl Submission {
         if let Some(name) = &batch.table {
             submission.set_table(name);
         }
+        if let Some(files) = &batch.files {
+            submission.set_files(files);
+        }
         Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }
     }
 
@@ -259,6 +266,20 @@ impl Submission {
         }
         for spec in self.jobs.iter_mut().flatten() {
             Arc::make_mut(spec).table = Some(job::SourceTable::Only(name.clone()));
+        }
+    }
+
+    fn set_files(&mut self, files: &[FileRecord]) {
+        if files.len() != self.jobs.len() {
+            return self.jobs.fill(Err(Refusal::invalid("files", "expected one record per job")));
+        }
+
+        for (job, record) in self.jobs.iter_mut().zip(files) {
+            match job {
+                Ok(spec) if spec.revision.is_some() => Arc::make_mut(spec).files = Some(Arc::new(record.into())),
+                Ok(_) => *job = Err(Refusal::invalid("files", "requires `revisions`")),
+                Err(_) => {}
+            }
         }
     }
 

@@ -85,6 +85,7 @@ impl Patch {
         new.batch_name.clone_from(&old.batch_name);
         new.submitted_by.clone_from(&old.submitted_by);
         new.token.clone_from(&old.token);
+        new.files.clone_from(&old.files);
         new.parent = old.parent;
         new.slot = old.slot;
         new.schedule.clone_from(&old.schedule);

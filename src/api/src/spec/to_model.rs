@@ -119,6 +119,7 @@ impl Spec {
             origin: None,
             index: self.index,
             params: self.params.take().map(|params| user_object("params", params)).transpose()?,
+            files: None,
             forced_user: None,
             revision: None,
             table: None,

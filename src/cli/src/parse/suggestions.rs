@@ -393,7 +393,7 @@ mod tests {
             ("submit --priorty high -- true", "unknown flag `--priorty`; did you mean `--priority`?"),
             ("submit --frobnicate -- true", "unknown flag `--frobnicate`; see `raftq submit --help`"),
             ("submit --mem=4G -- true", "unknown flag `--mem`: `--ram SIZE`"),
-            ("submit --output f -- true", "--stdout FILE"),
+            ("submit -o f -- true", "--stdout FILE"),
             ("submit --after 17 -- true", "--depends ID"),
             ("submit --nice 5 -- true", "--priority N"),
             ("submit --begin now -- true", "--run-at TIME"),

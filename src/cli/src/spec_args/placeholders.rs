@@ -10,7 +10,7 @@ use super::shell_text::{LITERAL_BRACES, outside_single_quotes};
 
 /// The prefix keeps a column such as `PATH` or `LD_PRELOAD` from changing how the command runs.
 pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
-pub(super) const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
+pub const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Segment<'t> {

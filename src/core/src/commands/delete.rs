@@ -163,11 +163,13 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
 
     let mut names = Vec::new();
     let mut environments = Vec::new();
+    let mut stream_files = Vec::new();
     let mut runs: Vec<&Job> = jobs.iter().copied().filter(|job| job.chain().is_some()).collect();
     let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
     context.state.changes.read_each(context.rows, &ids, keys::Spec, |id, SubmittedSpec { spec, .. }| {
         names.extend(spec.name.clone().map(|name| (id, name)));
         environments.extend(spec.environment);
+        stream_files.extend(spec.stream_files().map(|file| keys::StreamFile(file, id)));
         runs.extend(spec.schedule.as_ref().map(|_| job_with_id(id)));
         for group in &spec.groups {
             groups.entry(group.clone()).or_default().push(job_with_id(id));
@@ -176,6 +178,9 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
 
     for (id, name) in &names {
         context.unindex_name(*id, Some(name));
+    }
+    if context.state.rules().replacements_restart_output {
+        stream_files.into_iter().for_each(|key| context.state.changes.delete(key));
     }
     for job in runs {
         context.keep_run_outcome(job);

@@ -15,7 +15,7 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{cardinality, environment},
-    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable, view::RequestView},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files, unschedulable, view::RequestView},
     rows::{GroupEntry, SubmittedSpec, keys},
 };
 
@@ -182,6 +182,7 @@ fn replace(
     // The drafts are the job as each spec would have created it.
     let old_draft = submitted_at.build_job(id, old);
     let draft = submitted_at.build_job(id, &spec);
+    stream_files::reindex(context, id, old, &spec);
     context.put_spec(id, spec, submitted_at);
 
     let resets_floors =

@@ -31,6 +31,7 @@ mod retained_children;
 mod run_history;
 mod search_index;
 mod shared_results;
+pub mod stream_files;
 mod submitter;
 pub mod successors;
 pub mod unschedulable;

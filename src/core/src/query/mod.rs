@@ -25,6 +25,7 @@ pub mod revisions;
 pub mod runs;
 mod state_counts;
 mod stops;
+pub mod stream_files;
 pub mod successors;
 pub mod wait_reasons;
 pub mod waiters;

@@ -93,6 +93,7 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     spec.reasons = old.reasons.clone();
     spec.batch_name = old.batch_name.clone();
     spec.when = old.when;
+    spec.files.clone_from(&old.files);
     spec.submitted_by = old.submitted_by.clone();
     spec.parent = old.parent;
     spec.schedule.clone_from(&old.schedule);

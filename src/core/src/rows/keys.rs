@@ -223,6 +223,8 @@ macro_rules! row_keys {
             MovingParents = SETTINGS 100 Independent;
             /// Requires feature level 15.
             BatchOwners(batch: u64) = INDEX 101 Independent;
+            /// Indexes jobs by a digest of each file that receives their output. Requires feature level 16.
+            StreamFile(file: u64, job: JobId) = INDEX 140 Independent;
         }
     };
 }

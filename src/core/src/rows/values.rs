@@ -87,7 +87,7 @@ values! {
     keys::Halting, keys::PlainJobsFrom, keys::MailboxOwner, keys::LatestContinuation => Count(u64);
 
     // Log indexes
-    keys::LimitUsedAt => Count(u64);
+    keys::LimitUsedAt, keys::StreamFile => Count(u64);
 
     // Batch IDs
     keys::NextBatch => Count(u64);

@@ -23,6 +23,7 @@ impl Command {
             | Self::As(_, command)
             | Self::Anonymous(command) => command.newest_feature(),
             Self::Schedule(ScheduleChange::Advance(step)) if step.missed.is_some() => Some("recording missed runs"),
+            Self::SubmitAgain { jobs, .. } if jobs.iter().flatten().any(|spec| spec.files.is_some()) => Some("files"),
             _ => None,
         }
     }

@@ -1,6 +1,7 @@
 //! The job spec: the definition that a submitter provides. A spec is written once as a row and is not held in memory.
 
 pub mod derived_key;
+mod files;
 mod same_work;
 pub mod validate;
 
@@ -12,6 +13,7 @@ use std::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+pub use self::files::TrackedFiles;
 use crate::{
     access::TokenId,
     codec::extension::extended_layout,
@@ -22,7 +24,7 @@ use crate::{
     text,
 };
 
-/// JSON text as the client sent it. The core stores it and never parses it.
+/// JSON text as the client sent it. The core stores it, and reads only the paths of a command's output files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Json(pub Box<str>);
@@ -345,6 +347,8 @@ pub struct Spec {
     pub schedule: Option<Arc<str>>,
     /// Stands for what a keyed row runs. A submission with another revision replaces the job. Requires feature level 14.
     pub revision: Option<u64>,
+    /// `None` unless the submitter of a keyed job has examined its files. Requires feature level 16.
+    pub files: Option<Arc<TrackedFiles>>,
     /// `None` if the job is not a row without a key, or if its table has no name. Requires feature level 15.
     pub table: Option<SourceTable>,
     /// The token that submitted the job or its ancestor, and that limits its credential. Requires feature level 16.
@@ -363,7 +367,7 @@ extended_layout!(Spec {
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
     (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
-    revision, table, token
+    revision, table, token, files
 });
 
 impl Spec {
@@ -417,6 +421,7 @@ impl Spec {
             params: None,
             forced_user: None,
             schedule: None,
+            files: None,
             revision: None,
             table: None,
             token: None,

@@ -111,7 +111,8 @@ impl Spec {
             self.groups.iter().chain(self.limits.iter().map(|(name, _)| name)).map(|name| name.len()).sum();
         let meta: usize = self.meta.iter().chain(&self.params).map(|json| json.0.len()).sum();
         let command = self.policy.on_failure.command().map_or(0, |command| command.len());
-        64 + command + self.queue.len() + text(&self.name) + text(&self.comment) + meta + labels + reasons + ops
+        let files = self.files.as_ref().map_or(0, |files| files.bytes());
+        64 + files + command + self.queue.len() + text(&self.name) + text(&self.comment) + meta + labels + reasons + ops
     }
 
     /// Makes the submitter the tenant of a job that has none, if the submitter's name is valid for a tenant.

@@ -75,6 +75,7 @@ pub struct StartRequest {
     pub stdin_file: Option<PathBuf>,
     /// Output that goes there is not kept in the job.
     pub stdout_file: Option<PathBuf>,
+    pub empties_stdout_file: bool,
     pub stderr_file: Option<PathBuf>,
     pub timeout_ms: Option<u64>,
     /// From TERM to KILL after a timeout, and for processes that the command leaves behind.

@@ -43,6 +43,7 @@ pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, u
         checkpoint: claimed.job.checkpoint.as_deref().map(|json| actions::checkpoint_to_bytes(json.get())),
         results: actions::encode_earlier_results(&claimed.job.results),
         keep_output: claimed.job.keep_output,
+        replaces_stdout: op.replaces_stdout,
         needs_ram_mb: grant.needs.ram_mb,
         grace_ms: claimed.job.grace_ms,
         scheduled_at: claimed.job.scheduled_at,

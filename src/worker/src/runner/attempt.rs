@@ -433,6 +433,7 @@ fn start_message(
         scratch: scratch.directory().to_owned(),
         stdin_file: exec.stdin_file.clone(),
         stdout_file: output_file(&exec.stdout_file),
+        empties_stdout_file: task.replaces_stdout && task.attempt == 1,
         stderr_file: output_file(&exec.stderr_file),
         timeout_ms: exec.timeout.map(|limit| limit.as_millis() as u64),
         grace_ms: shared.grace_ms(task.grace_ms),

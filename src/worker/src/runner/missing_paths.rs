@@ -137,6 +137,7 @@ mod tests {
             checkpoint: None,
             results: None,
             keep_output: false,
+            replaces_stdout: false,
             needs_ram_mb: 0,
             scheduled_at: None,
             grace_ms: None,

@@ -90,6 +90,8 @@ pub struct Task {
     /// the first op.
     pub results: Option<String>,
     pub keep_output: bool,
+    /// Whether the file for standard output has the output of a job that this job replaces.
+    pub replaces_stdout: bool,
     /// The job's memory request. A command that exceeds it is killed only if the machine runs low on memory.
     pub needs_ram_mb: u64,
     /// The job's own grace period, which replaces [`SupervisorOptions::grace_ms`].

@@ -66,7 +66,7 @@ pub fn open_stdin(start: &StartRequest) -> Result<Option<File>, ExitKind> {
 /// Opens the files for standard output and standard error, and creates their directories. They are opened for
 /// appending, because another attempt or another job may have written to them.
 pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind> {
-    let open = |field: &str, file: &Option<PathBuf>| {
+    let open = |field: &str, file: &Option<PathBuf>, empties: bool| {
         let Some(file) = file else { return Ok(None) };
         let path = start.cwd.join(file);
         let refuse =
@@ -78,9 +78,13 @@ pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind>
         if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
             std::fs::create_dir_all(directory).map_err(|error| refuse(error.to_string()))?;
         }
+        if empties && path.is_file() {
+            File::create(&path).map_err(|error| refuse(error.to_string()))?;
+        }
         File::options().append(true).create(true).open(&path).map(Some).map_err(|error| refuse(error.to_string()))
     };
-    Ok([open("stdout_file", &start.stdout_file)?, open("stderr_file", &start.stderr_file)?])
+    let stdout = open("stdout_file", &start.stdout_file, start.empties_stdout_file)?;
+    Ok([stdout, open("stderr_file", &start.stderr_file, false)?])
 }
 
 /// Whether this is one of the command's own output pipes, which the supervisor reads.

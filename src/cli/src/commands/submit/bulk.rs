@@ -16,6 +16,7 @@ use super::{
     WaitMode,
     batch_deps::DependencyResolver,
     failed_batch::warn_if_joined,
+    files::FilePlan,
     groups::SubmittedGroups,
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
@@ -102,7 +103,8 @@ pub async fn prepare(
     }
 
     if options.keys.is_keyed() {
-        let list = KeyedList::of_list(&options.jobs, &options.keys.key, purpose)?;
+        let mut list = KeyedList::of_list(&options.jobs, &options.keys.key, purpose)?;
+        list.files = FilePlan::of_list(&options.jobs, &options.keys.files)?;
         let plan = Box::pin(KeyedPlan::read(context, list, &options.keys, options.new_batch)).await?;
         if let JobList::Table { jobs, .. } = &mut options.jobs {
             jobs.follow(context, &plan, options.new_batch).await?;
@@ -126,6 +128,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
             return Ok(ExitKind::Failed);
         }
         batches.keys = options.jobs.sent_positions(plan.rows.len()).map(|position| plan.key_of(position)).collect();
+        batches.files = options.jobs.sent_positions(plan.rows.len()).filter_map(|at| plan.files().record(at)).collect();
         batches.request_starts = plan.request_starts();
     } else if options.conflict.once && prepared.table.is_none() {
         batches.plan = Some(ListPlan::new(Some(&options.jobs), Purpose::Submission));
@@ -338,6 +341,8 @@ struct BatchReader<'p> {
     once: bool,
     /// With `--key`, the unique key and the revision of each job that is sent.
     keys: Vec<(Arc<str>, String)>,
+    /// The records of their files, as JSON.
+    files: Vec<String>,
     /// The positions of the jobs that begin a request.
     request_starts: BTreeSet<usize>,
     /// The number of jobs in the batches so far.
@@ -363,6 +368,7 @@ impl<'p> BatchReader<'p> {
             atomic,
             once,
             keys: Vec::new(),
+            files: Vec::new(),
             request_starts: BTreeSet::new(),
             count: 0,
             plan: None,
@@ -385,6 +391,7 @@ impl<'p> BatchReader<'p> {
 
         let (mut lines, mut list) = (Vec::new(), String::new());
         let mut revisions = Vec::new();
+        let mut files = String::new();
         while let Some(job) = self.next_job(!lines.is_empty())? {
             self.atomic |= self.jobs.is_atomic();
             self.once |= self.jobs.is_once();
@@ -404,7 +411,7 @@ impl<'p> BatchReader<'p> {
                 }
             };
 
-            let is_full = lines.len() >= self.options.batch || list.len() + text.len() > BATCH_BYTES_MAX;
+            let is_full = lines.len() >= self.options.batch || list.len() + files.len() + text.len() > BATCH_BYTES_MAX;
             if !lines.is_empty() && !self.atomic && (is_full || self.request_starts.contains(&self.count)) {
                 // The job was already read, so it must become the first job of the next request.
                 self.deferred = Some(job);
@@ -415,6 +422,9 @@ impl<'p> BatchReader<'p> {
             list.push_str(&text);
             lines.push(job.line);
             revisions.extend(self.keys.get(self.count).map(|(_, revision)| revision.clone()));
+            if let Some(record) = self.files.get(self.count) {
+                files.extend([if files.is_empty() { "" } else { "," }, record]);
+            }
             self.count += 1;
             match (&mut self.plan, &job.parsed) {
                 (Some(plan), ParsedJob::Spec(spec)) => plan.add(job.line, spec),
@@ -443,7 +453,8 @@ impl<'p> BatchReader<'p> {
         let table = self.options.jobs.table().and_then(|jobs| jobs.source.as_ref());
         let table = table.map(|name| format!(r#""table":"{name}","#)).unwrap_or_default();
 
-        let fields = format!(r#""atomic":{},{once}{revisions}{table}{environment}"jobs":[{list}]"#, self.atomic);
+        let files = if files.is_empty() { files } else { format!(r#""files":[{files}],"#) };
+        let fields = format!(r#""atomic":{},{files}{once}{revisions}{table}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 

@@ -12,6 +12,7 @@ use raftq_common::encoding;
 
 use super::{
     array::ArrayIndexes,
+    files::FileArgs,
     spec_stream::{RawSpec, SpecStream, SyntaxError},
     table::TableJobs,
 };
@@ -25,6 +26,8 @@ use crate::{
 pub struct InputJob {
     pub line: u64,
     pub parsed: ParsedJob,
+    /// The `inputs` and `outputs` of a spec.
+    pub files: FileArgs,
 }
 
 pub enum ParsedJob {
@@ -39,6 +42,7 @@ pub enum JobList {
     Specs {
         input: InputFile,
         directory: Option<String>,
+        is_keyed: bool,
     },
     /// Each line is a command line for the shell.
     Commands {
@@ -98,7 +102,7 @@ impl JobList {
 }
 
 pub enum JobReader<'l> {
-    Specs(Box<SpecStream>, Option<&'l str>),
+    Specs(Box<SpecStream>, Option<&'l str>, bool),
     Commands(CommandLineReader, &'l SpecTemplate),
     Array(slice::Iter<'l, u64>, &'l SpecTemplate),
     Table(Range<usize>, &'l TableJobs),
@@ -111,9 +115,11 @@ impl<'l> JobReader<'l> {
             input.text().map_err(|error| CliError::usage(format!("cannot read {}: {error}", input.name())))
         };
         Ok(match list {
-            JobList::Specs { input, directory } => {
-                Self::Specs(Box::new(SpecStream::new(text(input)?, input.document_bytes_max())), directory.as_deref())
-            }
+            JobList::Specs { input, directory, is_keyed } => Self::Specs(
+                Box::new(SpecStream::new(text(input)?, input.document_bytes_max())),
+                directory.as_deref(),
+                *is_keyed,
+            ),
             JobList::Commands { input, template } => Self::Commands(CommandLineReader::new(text(input)?), template),
             JobList::Array { indexes, template } => Self::Array(indexes.0.iter(), template),
             JobList::Table { jobs, .. } => Self::Table(0..jobs.count(), jobs),
@@ -121,9 +127,15 @@ impl<'l> JobReader<'l> {
     }
 
     pub fn next(&mut self) -> Result<Option<InputJob>, SyntaxError> {
-        let job = |line: u64, spec: Spec| InputJob { line, parsed: ParsedJob::Spec(Box::new(spec)) };
+        let job = |line: u64, spec: Spec| InputJob {
+            line,
+            parsed: ParsedJob::Spec(Box::new(spec)),
+            files: FileArgs::default(),
+        };
         Ok(match self {
-            Self::Specs(specs, directory) => specs.next()?.map(|found| parse_job(found, *directory)),
+            Self::Specs(specs, directory, is_keyed) => {
+                specs.next()?.map(|found| parse_job(found, *directory, *is_keyed))
+            }
             Self::Commands(lines, template) => {
                 lines.next()?.map(|(line, command)| job(line, template.with_line(command)))
             }
@@ -148,17 +160,19 @@ impl<'l> JobReader<'l> {
 
     /// Returns whether the file itself requests an atomic submission.
     pub fn is_atomic(&self) -> bool {
-        matches!(self, Self::Specs(specs, _) if specs.atomic)
+        matches!(self, Self::Specs(specs, ..) if specs.atomic)
     }
 
     /// Returns whether the file itself requests skipping jobs whose unique key has succeeded.
     pub fn is_once(&self) -> bool {
-        matches!(self, Self::Specs(specs, _) if specs.once)
+        matches!(self, Self::Specs(specs, ..) if specs.once)
     }
 }
 
-fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
-    let parsed = match decode::<Spec>(found.text.as_bytes()) {
+fn parse_job(found: RawSpec, directory: Option<&str>, is_keyed: bool) -> InputJob {
+    let mut files = FileArgs::default();
+    let decoded = files.take_from(&found.text, is_keyed).and_then(|text| decode::<Spec>(text.as_bytes()));
+    let parsed = match decoded {
         Ok(mut spec) => {
             if let Some(directory) = directory {
                 spec.submitted_in(directory);
@@ -169,7 +183,7 @@ fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
         }
         Err(refusal) => ParsedJob::Invalid(found.text.into(), refusal.into()),
     };
-    InputJob { line: found.line, parsed }
+    InputJob { line: found.line, parsed, files }
 }
 
 /// Reads command lines as a shell does: blank lines and comments are skipped, and a trailing `\` continues a line.

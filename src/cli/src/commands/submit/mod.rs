@@ -5,6 +5,7 @@ mod batch_deps;
 mod bulk;
 mod dry_run;
 mod failed_batch;
+mod files;
 mod groups;
 mod ignored_settings;
 mod job_reader;
@@ -144,6 +145,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
 
     let SubmitArgs { mut conflict, keys, atomic, wait, follow, new_batch, dry_run, .. } = args;
     conflict.once |= keys.is_keyed();
+    keys.files.check(keys.is_keyed())?;
     if keys.is_keyed() && args.file.is_none() && !args.spec.has_group() {
         return Err(CliError::usage("cannot use --key: keys belong to a group; add --group NAME"));
     }
@@ -159,7 +161,11 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
             // If the current directory was deleted, or its name is not UTF-8, the jobs get no directory.
             let directory = resolve_working_dir(None).ok().map(|directory| directory.path);
             let input = InputFile::open(&file)?;
-            JobList::Specs { input: if keys.is_keyed() { input.make_rereadable()? } else { input }, directory }
+            JobList::Specs {
+                input: if keys.is_keyed() { input.make_rereadable()? } else { input },
+                directory,
+                is_keyed: keys.is_keyed(),
+            }
         }
         (_, Some(file), ..) => {
             JobList::Commands { input: InputFile::open(&file)?, template: Box::new(spec_args.into_template()?) }
@@ -208,7 +214,8 @@ async fn run_single_job(context: &CliContext, args: spec_args::SpecArgs, options
     let mut plan = None;
     if keys.is_keyed() {
         check_spec(&spec)?;
-        let list = KeyedList::of_job(&spec, &keys.key, purpose)?;
+        let mut list = KeyedList::of_job(&spec, &keys.key, purpose)?;
+        list.files = files::FilePlan::of_job(&spec, &keys.files)?;
         plan = Some(Box::pin(KeyedPlan::read(context, list, &keys, new_batch)).await?);
     }
 
@@ -317,7 +324,9 @@ async fn submit_keyed_job(context: &CliContext, mut spec: Spec, mut plan: KeyedP
     plan.prune_before(context, 1, &[]).await?;
 
     let spec = serde_json::to_string(&spec).expect("specs encode");
-    let response = bulk::send(context, &format!(r#""once":true,"revisions":["{revision}"],"jobs":[{spec}]"#)).await?;
+    let files = plan.files().record(0).map(|record| format!(r#""files":[{record}],"#)).unwrap_or_default();
+    let response =
+        bulk::send(context, &format!(r#"{files}"once":true,"revisions":["{revision}"],"jobs":[{spec}]"#)).await?;
     let mut ignored = IgnoredSettings::default();
     ignored.add_warnings(&response);
 

@@ -12,11 +12,11 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{
-        cardinality, conflict, depend,
+        cardinality, conflict, depend, files,
         plan::{JobPlan, JobPlans, NewJob, assign_ids},
         revision::Predecessors,
     },
-    context::{ApplyContext, attempt, authorized_job::AuthorizedJob},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files},
     rows::{FinishedPlace, GroupEntry, SubmittedSpec, keys},
 };
 
@@ -77,6 +77,10 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
     let mut spec = depend::with_ids(new_job.spec, &target_ids);
     let origin = spec.origin.and_then(|_| Arc::make_mut(&mut spec).origin.take());
     index_spec(context, id, &spec);
+    if let Some(Origin::Rerun(original)) = origin {
+        stream_files::pass_on(context, original, id, &spec);
+    }
+    predecessors.pass_on_stream_files(context, id, &spec);
 
     let mut job = submitted_at.build_job_from_template(id, &spec, &new_job.template);
     job.wait.not_before = context.not_before(spec.when);
@@ -98,7 +102,8 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
     }
 
     // Admission reads the names of the awaited groups from the stored spec.
-    context.put_first_spec(id, spec, submitted_at);
+    context.put_first_spec(id, spec.clone(), submitted_at);
+    stream_files::index(context, id, &spec);
     context.admit(Box::new(job), dependencies);
     predecessors.replace(context, id);
 
@@ -148,6 +153,7 @@ fn evaluate_dependencies(context: &ApplyContext, id: JobId, spec: &Spec, origin:
 /// Adds the job that has the unique key of a duplicate submission to the groups of that submission.
 fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
     if !context.state.rules().batches || context.can_change(id) {
+        files::update_record(context, id, spec);
         extend_groups(context, spec, id);
         record_shared_row(context, spec, id);
     }
@@ -210,7 +216,7 @@ fn extend_groups(context: &mut ApplyContext, duplicate: &Spec, id: JobId) {
 
 /// Updates the size of a job's spec. The job may be finished, possibly since its submission because of a failed
 /// dependency.
-fn set_spec_size(context: &mut ApplyContext, id: JobId, spec_bytes: usize) {
+pub(super) fn set_spec_size(context: &mut ApplyContext, id: JobId, spec_bytes: usize) {
     if context.live_job(id).is_some() {
         context.change(AuthorizedJob::system(id), |job, writer| attempt::set_spec_bytes(job, writer, spec_bytes));
         return;

@@ -18,6 +18,7 @@ pub mod deferred_children;
 pub mod depend;
 pub mod environment;
 mod execute;
+mod files;
 pub mod other_work;
 mod plan;
 pub mod resubmit;

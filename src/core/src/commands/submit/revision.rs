@@ -1,6 +1,8 @@
 //! Lets a spec with a revision replace the jobs that have its unique key ([`crate::query::revisions`]). Requires feature
 //! level 14.
 
+use std::sync::Arc;
+
 use raftq_types::{
     command::BatchItem,
     ids::JobId,
@@ -8,10 +10,10 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::other_work;
+use super::{files, other_work};
 use crate::{
     commands::{bury, cancel},
-    context::{ApplyContext, authorized_job::AuthorizedJob},
+    context::{ApplyContext, authorized_job::AuthorizedJob, stream_files},
     query::{resubmitted_list, revisions},
 };
 
@@ -31,7 +33,9 @@ pub fn reruns_failure(context: &ApplyContext, holder: &Job, spec: &Spec) -> bool
 
 /// Returns whether a job with the spec's key makes a new job unnecessary.
 pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
-    context.spec(job.id).is_some_and(|stored| stored.revision == spec.revision)
+    context
+        .spec(job.id)
+        .is_some_and(|stored| stored.revision == spec.revision && !files::is_outdated(job.id, &stored, spec))
         && revisions::is_reusable(job, &context.places_of(job.id), context.state.rules())
         && !context.is_outdated_for(job, spec.origin)
 }
@@ -107,6 +111,10 @@ impl Predecessors {
         dependencies.into()
     }
 
+    pub fn pass_on_stream_files(&self, context: &mut ApplyContext, successor: JobId, spec: &Spec) {
+        self.0.iter().for_each(|id| stream_files::pass_on(context, *id, successor, spec));
+    }
+
     /// Call this after the successor was created.
     pub fn replace(self, context: &mut ApplyContext, successor: JobId) {
         if self.0.iter().any(|id| passes_hold_on(context, *id, successor)) {
@@ -124,11 +132,13 @@ impl Predecessors {
     }
 }
 
-/// New inputs don't lift a hold. A new revision does, because it is the usual answer to a failure limit.
+/// New inputs don't lift a hold. A new revision or an edited file does, because it is the usual answer to a failure
+/// limit.
 fn passes_hold_on(context: &ApplyContext, id: JobId, successor: JobId) -> bool {
-    let revision_of = |id: JobId| context.spec(id).and_then(|spec| spec.revision);
+    let is_same_work =
+        |(old, new): (Arc<Spec>, Arc<Spec>)| old.revision == new.revision && !new.has_changed_files(&old);
     context.state.rules().keyed_work_converges
         && context.live_job(id).is_some_and(Job::is_on_hold)
         && context.live_job(successor).is_some()
-        && revision_of(id) == revision_of(successor)
+        && context.spec(id).zip(context.spec(successor)).is_some_and(is_same_work)
 }

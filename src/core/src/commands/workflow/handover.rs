@@ -215,6 +215,7 @@ fn pass_on_identity(context: &mut ApplyContext, id: JobId, successor: JobId) {
     let mut stored = context.read(keys::Spec(successor)).expect("a live job has a spec");
     let spec = Arc::make_mut(&mut stored.spec);
     spec.revision = own.revision.or(spec.revision);
+    spec.files.clone_from(&own.files);
     spec.index = spec.index.or(own.index);
     spec.params = spec.params.take().or_else(|| own.params.clone());
     spec.schedule.clone_from(&own.schedule);

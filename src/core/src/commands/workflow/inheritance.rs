@@ -66,6 +66,7 @@ pub fn continue_spec(old: &Spec, new: Spec, stated: &BTreeSet<StatedOption>) -> 
         params: new.params,
         schedule: new.schedule,
         slot: new.slot,
+        files: new.files,
         revision: new.revision,
         table: new.table,
     }

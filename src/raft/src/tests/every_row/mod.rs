@@ -57,6 +57,12 @@ fn full_spec() -> Arc<Spec> {
         (spec.policy.retries, spec.policy.needs_override) = (9, 1);
         (spec.policy.no_retry_after_ms, spec.policy.resource_group) = (Some(9), Some("rg".into()));
         (spec.ops[0].priority, spec.index, spec.params) = (Some(Priority(2)), Some(1), Some(json()));
+        spec.files = Some(Arc::new(raftq_types::job::TrackedFiles {
+            inputs: vec![("/in".into(), "7".into())],
+            outputs: vec!["/out".into()],
+            incomplete_job: Some(JobId(1)),
+        }));
+        spec.ops.push(OpSpec::new("exec", Payload::Args(Json(r#"{"shell":"ls","stdout_file":"/log"}"#.into()))));
         spec.forced_user = Some("etl".into());
         spec.revision = Some(7);
         spec.table = Some(raftq_types::job::SourceTable::Only("t.csv".into()));

@@ -2,6 +2,7 @@
 
 use raftq_core::{
     State,
+    query::stream_files,
     rows::{RowReader, SubmittedSpec, TypedRows, keys},
 };
 use raftq_types::{access::job_credential::JobLease, ids::WallMs, job::Payload};
@@ -21,6 +22,7 @@ pub struct TaskInput {
     environment: Option<String>,
     needs_credential: bool,
     keep_output: bool,
+    replaces_stdout: bool,
     grace_ms: Option<u64>,
     scheduled_at: WallMs,
     checkpoint: Option<Vec<u8>>,
@@ -49,6 +51,7 @@ impl TaskInput {
             environment: environment.map(|json| json.0.into()),
             needs_credential: state.credential_key(JobLease { job: grant.job, lease: grant.lease }).is_ok(),
             keep_output: spec.keep_output,
+            replaces_stdout: stream_files::replaces_stdout(rows, grant.job, &spec, grant.op),
             grace_ms: spec.policy.grace_ms,
             scheduled_at: spec.scheduled_at(submitted_at.clocks.wall),
             checkpoint,
@@ -71,6 +74,7 @@ impl TaskInput {
             checkpoint: self.checkpoint,
             results: self.results,
             keep_output: self.keep_output,
+            replaces_stdout: self.replaces_stdout,
             needs_ram_mb: grant.needs.ram_mb,
             grace_ms: self.grace_ms,
             scheduled_at: Some(self.scheduled_at),

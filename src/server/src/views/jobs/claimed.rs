@@ -8,6 +8,7 @@ use std::sync::Arc;
 use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, NeedsSpec, raw_value, to_amounts};
 use raftq_core::{
     State,
+    query::stream_files,
     rows::{RowReader, TypedRows, keys},
 };
 use raftq_raft::{ReadGuard, StateView};
@@ -98,7 +99,7 @@ fn granted_job(
     let mut grant = ClaimedJob {
         ok: true,
         job: job_summary(rows, history, claimed, parts, &spec),
-        op: Some(claimed_op(claimed, &spec)?),
+        op: Some(claimed_op(rows, claimed, &spec)?),
         lease: Some(claimed.lease),
         lease_ms: Some(claimed.lease_ms),
         started: parts.job.lease().is_some_and(|lease| lease.id == claimed.lease)
@@ -173,7 +174,7 @@ fn last_submitted_at(rows: &dyn RowReader, job: &Job) -> WallMs {
     stored.map_or(job.received_at, |stored| stored.submitted_at.clocks.wall.max(job.received_at))
 }
 
-fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
+fn claimed_op(rows: &dyn RowReader, claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
     let op = spec.ops.get(claimed.op as usize)?;
     let (args, body) = match &op.payload {
         Payload::Args(args) => (raw_value(args), None),
@@ -181,8 +182,17 @@ fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
         Payload::Binary(bytes) => (None, Some(Body::Binary(bytes.to_vec()))),
     };
     let timeout_ms = spec.policy.time_limits_ms.get(&claimed.op).copied();
+    let replaces_stdout = stream_files::replaces_stdout(rows, claimed.job, spec, claimed.op);
 
-    Some(ClaimedOp { index: claimed.op, kind: op.kind.clone(), args, body, attempts: claimed.attempts, timeout_ms })
+    Some(ClaimedOp {
+        index: claimed.op,
+        kind: op.kind.clone(),
+        args,
+        body,
+        attempts: claimed.attempts,
+        timeout_ms,
+        replaces_stdout,
+    })
 }
 
 fn rejected_job(id: JobId, refusal: &Refusal) -> ClaimedJob {

@@ -4,6 +4,7 @@
 //! [`raftq_core::query::revisions`]. `inputs` then adds the jobs that run again because of their inputs, and `members`
 //! lists the jobs that a submission could remove.
 
+mod files;
 mod inputs;
 mod members;
 
@@ -127,6 +128,8 @@ impl<'a> Planner<'a> {
             (response.listed, response.next) = self.list_members(&request, after);
         }
         response.dependents = self.list_dependents(&request.dependents_of, kind);
+        response.files = request.files_of.iter().map(|depends| self.upstream_files(&depends.on)).collect();
+        response.records_files = self.rules.replacements_restart_output.then_some(true);
         AtIndex { index: self.view.min_index(), value: response }
     }
 
@@ -201,6 +204,7 @@ impl<'a> Planner<'a> {
             Some(_) if revisions::is_displaced(job, &memberships) => return None,
             None if finished && job.has_lost_place() => return None,
             Some(revision) if spec.revision != Some(revision_digest(revision)) => Some(ReplaceReason::Revision),
+            Some(_) if version.is_outdated => Some(ReplaceReason::Inputs),
             None if !finished => None,
             _ => (!revisions::is_reusable(job, &[], self.rules)).then_some(ReplaceReason::Unsuccessful),
         };
@@ -216,6 +220,8 @@ impl<'a> Planner<'a> {
             unique: version.key.clone(),
             id: Some(job.id),
             index: spec.index,
+            succeeded: (job.status() == Status::Success).then_some(true),
+            files: spec.files.as_deref().filter(|_| self.is_own(&spec)).map(|files| Box::new(files.into())),
             finished,
             member: memberships.iter().any(|place| Some(place.batch) == batch && is_member(place)),
             repeatable: is_repeatable(job, LineIdentity::new(&version.key, version.revision.as_ref()), self.rules),

@@ -15,6 +15,7 @@ use super::directories::Directories;
 use crate::{
     commands::submit::{
         batch_deps::depends,
+        files::FilePlan,
         job_reader::{JobList, JobReader},
         list_plan::environment_digest,
         plan::version_of,
@@ -46,8 +47,7 @@ pub struct KeyedList {
     pub(super) directories: Directories,
     /// The digests of the inherited environments, in the form in which the cluster reports them.
     pub(super) environments: BTreeSet<Option<String>>,
-    /// Whether a job appends its standard output to the file of the job that it replaces.
-    pub(super) appends_output: bool,
+    pub files: FilePlan,
 }
 
 impl KeyedList {
@@ -130,7 +130,6 @@ impl KeyedList {
         }
 
         self.environments.insert(environment.and_then(environment_digest).map(|digest| format!("{digest:032x}")));
-        self.appends_output |= spec.stdout_file.as_ref().is_some_and(|file| !file.contains("%j"));
     }
 
     fn add_row(&mut self, number: u64, key: String, revision: String, spec: &Spec) {

@@ -23,6 +23,7 @@ use raftq_types::error_code::ErrorCode;
 
 pub use self::list::{KeyedList, Purpose};
 use super::{
+    files::{FileArgs, FilePlan},
     plan::{Actions, compare, read_dependents},
     repair::Repair,
 };
@@ -54,6 +55,8 @@ pub struct KeyArgs {
         conflicts_with_all = ["commands", "array", "unique", "on_conflict", "debounce", "until_start"]
     )]
     pub prune: bool,
+    #[command(flatten)]
+    pub files: FileArgs,
 }
 
 pub struct KeyedPlan {
@@ -127,6 +130,14 @@ impl KeyedPlan {
         let mut request = plan.request();
         let mut first = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
         plan.rows = std::mem::take(&mut first.rows);
+        if plan
+            .list
+            .files
+            .compare(context, first.records_files == Some(true), &plan.rows, &mut plan.list.versions)
+            .await?
+        {
+            plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?.rows;
+        }
         plan.has_owners = first.has_owners == Some(true);
         plan.follows_run = first.other_schedule.is_some() && plan.rows.iter().all(|row| !row.member);
 
@@ -161,6 +172,10 @@ impl KeyedPlan {
     /// Returns the unique key and the revision with which to submit a line.
     pub fn key_of(&self, position: usize) -> (Arc<str>, String) {
         (self.rows[position].unique.clone(), self.list.versions[position].revision.clone().unwrap_or_default())
+    }
+
+    pub fn files(&self) -> &FilePlan {
+        &self.list.files
     }
 
     /// Makes the changes that precede the submission. Returns false if the user declines.

@@ -16,7 +16,6 @@ use crate::{
 
 /// The number of different reasons that a plan lists.
 const REASONS_MAX: usize = 5;
-const APPENDED_OUTPUT: &str = "--stdout is a log, so the earlier output stays in its file; write data with `>` instead";
 
 impl KeyedPlan {
     pub fn report(&self, context: &CliContext, table: Option<&TableJobs>) {
@@ -27,10 +26,11 @@ impl KeyedPlan {
         };
         let removed: Vec<u64> = self.removed().iter().map(|job| job.id.0).collect();
         let mut notes = vec![format!("{label}: {}", self.actions.summary(noun, Some(&removed)))];
+        notes.extend(self.files().note(self.list.purpose));
 
         let mut reasons: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         for position in self.actions.positions(RowAction::Replace) {
-            if let Some(reason) = self.reason(position, table) {
+            if let Some(reason) = self.files().reason(position).or_else(|| self.reason(position, table)) {
                 reasons.entry(reason).or_default().push(self.list.numbers[position]);
             }
         }
@@ -47,9 +47,6 @@ impl KeyedPlan {
         notes.extend(self.owned_jobs_note());
         notes.extend(self.replaced_stage_note());
         notes.extend(self.removed_namesakes_note());
-        if self.list.appends_output && self.actions.positions(RowAction::Replace).next().is_some() {
-            notes.push(APPENDED_OUTPUT.to_owned());
-        }
 
         // A submission has warned before it changed anything.
         if self.list.purpose == Purpose::DryRun {

@@ -292,7 +292,7 @@ impl Table {
     }
 
     /// Replaces the placeholders in one pass, so that a value is never searched for placeholders.
-    fn substitute(
+    pub(super) fn substitute(
         &self,
         text: &str,
         row: &Row,

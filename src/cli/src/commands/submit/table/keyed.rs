@@ -74,6 +74,7 @@ impl TableJobs {
         for (position, row) in plan.rows.iter().enumerate() {
             // The first row is always sent, so that the batch stays open for the script's next submission.
             let is_done = can_skip && position > 0 && row.action == RowAction::Keep && row.finished && row.member;
+            let is_done = is_done && plan.files().is_recorded(position);
             self.keyed.push(KeyedRow { unique: row.unique.clone(), finished_job: row.id.filter(|_| is_done) });
         }
         Ok(())

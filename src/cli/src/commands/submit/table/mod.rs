@@ -7,6 +7,7 @@
 
 mod delimited;
 mod earlier;
+mod files;
 mod jobs;
 mod json_rows;
 mod keyed;

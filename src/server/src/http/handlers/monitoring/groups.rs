@@ -141,6 +141,7 @@ pub async fn plan_rows(
     limits::check_count("rows", request.rows.len(), limits::JOBS_PER_REQUEST_MAX)?;
     request.rows.iter().try_for_each(|row| limits::check_name("key", &row.key))?;
     limits::check_count("dependents_of", request.dependents_of.len(), limits::JOBS_PER_REQUEST_MAX)?;
+    limits::check_count("files_of", request.files_of.len(), limits::JOBS_PER_REQUEST_MAX)?;
     limits::check_count("pruned_groups", request.pruned_groups.len(), limits::JOBS_PER_REQUEST_MAX)?;
 
     let sender = headers::parent_job(&call.headers)?;

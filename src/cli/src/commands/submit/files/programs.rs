@@ -1,0 +1,246 @@
+//! Finds the programs that a command runs, and the scripts that they interpret. Reads no file.
+
+use super::shell_commands::{self, Command, Variables, Word};
+use crate::spec_args::placeholders::SHELLS;
+
+/// Programs that run the command in their arguments.
+const WRAPPERS: [&str; 21] = [
+    "command",
+    "conda",
+    "env",
+    "exec",
+    "ionice",
+    "mamba",
+    "micromamba",
+    "mpiexec",
+    "mpirun",
+    "nice",
+    "nohup",
+    "numactl",
+    "pipenv",
+    "pixi",
+    "poetry",
+    "srun",
+    "stdbuf",
+    "taskset",
+    "time",
+    "timeout",
+    "uv",
+];
+/// Words that precede a command in shell text.
+const KEYWORDS: [&str; 9] = ["!", "{", "do", "elif", "else", "if", "then", "until", "while"];
+/// Programs whose script follows an option, because their operands are data.
+const SCRIPT_OPTIONS: [(&str, &str); 8] = [
+    ("awk", "-f"),
+    ("gawk", "-f"),
+    ("mawk", "-f"),
+    ("sed", "-f"),
+    ("jq", "-f"),
+    ("R", "-f"),
+    ("psql", "-f"),
+    ("java", "-jar"),
+];
+
+/// A program whose first operand is a script.
+struct Interpreter {
+    /// Without version suffixes.
+    names: &'static [&'static str],
+    /// The letters of the options that take code instead of a script.
+    code_letters: &'static str,
+    /// The other options that take a separate value.
+    value_options: &'static [&'static str],
+}
+
+const INTERPRETERS: [Interpreter; 8] = [
+    Interpreter { names: &SHELLS, code_letters: "c", value_options: &["--rcfile", "--init-file"] },
+    Interpreter { names: &["python", "pypy", "ipython"], code_letters: "cm", value_options: &["-W", "-X"] },
+    Interpreter { names: &["perl"], code_letters: "eE", value_options: &["-I"] },
+    Interpreter { names: &["ruby"], code_letters: "e", value_options: &["-I", "-r"] },
+    Interpreter {
+        names: &["node", "tsx", "bun", "deno"],
+        code_letters: "ep",
+        value_options: &["-r", "--require", "--import"],
+    },
+    Interpreter { names: &["julia"], code_letters: "eE", value_options: &["-t", "--threads", "-p", "--procs", "-J"] },
+    Interpreter { names: &["Rscript", "lua", "php", "octave", "gnuplot"], code_letters: "er", value_options: &["-d"] },
+    Interpreter { names: &["source", "", "tclsh", "torchrun"], code_letters: "", value_options: &[] },
+];
+
+struct Search<'v> {
+    variables: Variables<'v>,
+    /// Relative to the command's directory. `None` after a change to an unknown directory.
+    directory: Option<String>,
+    /// The files that the text itself has written so far.
+    written: Vec<String>,
+    found: Vec<String>,
+}
+
+/// Returns the paths of the programs and scripts. A program that is looked up in `PATH` has no slash.
+pub fn programs_of(argv: Option<&[String]>, shell: Option<&str>, variables: Variables) -> Vec<String> {
+    let mut search = Search { variables, directory: Some(".".to_owned()), written: Vec::new(), found: Vec::new() };
+    if let Some(argv) = argv {
+        search.command(&argv.iter().cloned().map(Some).collect::<Vec<_>>());
+    }
+    if let Some(text) = shell {
+        search.shell_text(text);
+    }
+    search.found
+}
+
+impl Search<'_> {
+    fn shell_text(&mut self, text: &str) {
+        // The directories to which the open subshells return.
+        let mut outer = Vec::new();
+        for Command { words, written, depth } in shell_commands::split(text, self.variables) {
+            if let Some(directory) = outer.drain(depth.min(outer.len())..).next() {
+                self.directory = directory;
+            }
+            outer.resize(depth, self.directory.clone());
+
+            let is_prefix =
+                |word: &&Word| word.as_deref().is_some_and(|word| KEYWORDS.contains(&word) || is_assignment(word));
+            let words = &words[words.iter().take_while(is_prefix).count()..];
+            if words.first().is_some_and(|word| matches!(word.as_deref(), Some("cd" | "pushd" | "popd"))) {
+                self.directory = words.get(1).and_then(|word| self.path(word.as_deref()?));
+            } else {
+                self.command(words);
+            }
+
+            let compiled = words.windows(2).filter(|pair| pair[0].as_deref() == Some("-o")).map(|pair| &pair[1]);
+            let paths: Vec<String> =
+                written.iter().chain(compiled).filter_map(|file| self.path(file.as_deref()?)).collect();
+            self.written.extend(paths);
+        }
+    }
+
+    fn command(&mut self, words: &[Word]) {
+        let Some((Some(program), arguments)) = words.split_first() else { return };
+        if program.contains('/') {
+            self.add(program);
+        } else {
+            self.found.push(program.clone());
+        }
+
+        let name = name_of(program);
+        if WRAPPERS.contains(&name) {
+            self.wrapped_command(name, arguments);
+        } else if let Some(interpreter) = INTERPRETERS.iter().find(|known| known.names.contains(&name)) {
+            self.script(interpreter, name, arguments);
+        } else if let Some((_, option)) = SCRIPT_OPTIONS.iter().find(|(known, _)| *known == name) {
+            let script = arguments.iter().skip_while(|word| word.as_deref() != Some(*option)).nth(1);
+            script.into_iter().flatten().for_each(|script| self.add(script));
+        }
+    }
+
+    /// Each wrapper has its own options, so a word after any option counts as its value, unless it looks like a program.
+    fn wrapped_command(&mut self, wrapper: &str, arguments: &[Word]) {
+        let mut follows_option = false;
+        for (position, word) in arguments.iter().enumerate() {
+            let word = word.as_deref().unwrap_or("0");
+            let is_interpreter = INTERPRETERS.iter().any(|known| known.names.contains(&name_of(word)));
+            let is_number = word.starts_with(|char: char| char.is_ascii_digit() || char == '{') && !word.contains('/');
+            let is_value = follows_option && !word.starts_with("./") && !is_interpreter;
+
+            if word.starts_with('-') || word == "run" || is_assignment(word) || is_number || is_value {
+                follows_option = word.starts_with('-') && word != "--" && !word.contains('=');
+            } else if wrapper == "uv" && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py") {
+                return self.add(word);
+            } else {
+                return self.command(&arguments[position..]);
+            }
+        }
+    }
+
+    fn script(&mut self, interpreter: &Interpreter, name: &str, arguments: &[Word]) {
+        let is_shell = SHELLS.contains(&name);
+        let mut code_letter = None;
+        let mut words = arguments.iter();
+
+        while let Some(Some(word)) = words.next() {
+            let letters = word.strip_prefix(['-', '+']).filter(|letters| !letters.starts_with('-')).unwrap_or_default();
+            if interpreter.value_options.contains(&word.as_str()) || (is_shell && letters.ends_with(['o', 'O'])) {
+                words.next();
+            } else if word.starts_with(['-', '+']) && word != "-" {
+                // Other programs attach values to options, as in `perl -Mwarnings`.
+                let is_code = |letter: &char| interpreter.code_letters.contains(*letter);
+                let last =
+                    letters.chars().last().filter(|_| letters.starts_with(char::is_lowercase) || letters.len() == 1);
+                code_letter =
+                    code_letter.or(if is_shell { letters.chars().find(is_code) } else { last.filter(is_code) });
+            } else if word != "run" || !matches!(name, "bun" | "deno") {
+                return match code_letter {
+                    None => self.add(word),
+                    Some('c') if is_shell => self.nested_shell(word),
+                    Some('m') => self.python_module(word),
+                    Some(_) => {}
+                };
+            }
+        }
+    }
+
+    fn nested_shell(&mut self, text: &str) {
+        let directory = self.directory.clone();
+        self.shell_text(text);
+        self.directory = directory;
+    }
+
+    fn python_module(&mut self, module: &str) {
+        let path = module.replace('.', "/");
+        self.add(&format!("{path}.py"));
+        self.add(&format!("{path}/__main__.py"));
+    }
+
+    fn add(&mut self, file: &str) {
+        let path = self.path(file).filter(|path| !self.written.contains(path));
+        self.found.extend(path);
+    }
+
+    fn path(&self, file: &str) -> Option<String> {
+        if file.starts_with('/') {
+            return Some(file.to_owned());
+        }
+        let directory = self.directory.as_ref().filter(|_| !file.starts_with(['-', '~']))?;
+        Some(format!("{directory}/{}", file.trim_start_matches("./")))
+    }
+}
+
+/// Removes the directory and the version. The shell's `.` therefore has an empty name.
+fn name_of(program: &str) -> &str {
+    let name = program.rsplit('/').next().unwrap_or(program);
+    let unversioned = name.trim_end_matches(|char: char| char.is_ascii_digit() || char == '.');
+    if unversioned.is_empty() && name != "." { name } else { unversioned }
+}
+
+fn is_assignment(word: &str) -> bool {
+    word.split_once('=').is_some_and(|(name, _)| name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_'))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn programs_of_shell_text_are_its_programs_and_scripts() {
+        let variable = |name: &str| (name == "S").then(|| "a b".to_owned());
+        for (text, expected) in [
+            ("./fit data", "./fit"),
+            ("bash -euo pipefail fit.sh data", "./fit.sh"),
+            ("N=$RANDOM .venv/bin/python3.12 -u -W ignore fit.py data", "./.venv/bin/python3.12,./fit.py"),
+            ("env A=1 timeout -k 5 1h srun -p gpu uv run fit.py", "./fit.py"),
+            ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
+            ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
+            ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl; sh - <data", "./fit.pl"),
+            ("awk -F, -f sum.awk data | jq . data 2>&1 >out", "./sum.awk"),
+            (">log 2>&1 ./a && \"./$S\" || ./$UNKNOWN # ./b", "./a,./a b"),
+            ("(cd \"${S}\" && ./a); (./b); cd $X; ./c; /d", "./a b/a,./b,/d"),
+            (". ./env.sh; if ./a; then echo \"$(./b)\"; fi", "./env.sh,./a,./b"),
+            ("sh -ec 'cd x; ./a'; ./b", "./x/a,./b"),
+            ("cc -o sim sim.c && ./sim; echo ls > run.sh; sh run.sh", ""),
+            ("./a <<END\n./b\nEND", "./a"),
+        ] {
+            let mut found = programs_of(None, Some(text), &variable);
+            found.retain(|path| path.contains('/'));
+            assert_eq!(found.join(","), expected, "{text}");
+        }
+    }
+}

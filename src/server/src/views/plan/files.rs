@@ -1,0 +1,80 @@
+//! Lists the files that upstream jobs write, which a submitter must not compare (docs/reference/files.md).
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_api::spec::exec_args::output_files;
+use raftq_core::rows::{RowReader, batches::read_memberships};
+use raftq_types::{
+    ids::JobId,
+    job::{JobRef, Payload, Spec},
+};
+
+use super::{Planner, ROWS_PER_LOCK, is_member};
+use crate::views::{jobs::read, stepwise::Stepwise};
+
+impl Planner<'_> {
+    /// Returns the files of the jobs that a dependency stands for, and of all jobs on which those depend.
+    pub(super) fn upstream_files(&self, on: &JobRef) -> Vec<Arc<str>> {
+        let rows = read::query_and_pin(self.view, |_| ()).rows;
+        let mut seen = BTreeSet::from([on.clone()]);
+        let mut pending = vec![on.clone()];
+        let mut files = Vec::new();
+
+        while let Some(on) = pending.pop() {
+            let ids = match &on {
+                JobRef::Id(id) => vec![*id],
+                JobRef::Group(group) => self.members_of(&*rows, group),
+                JobRef::Back(_) | JobRef::Named(_) => Vec::new(),
+            };
+            for (id, spec) in ids.into_iter().filter_map(|id| Some((id, read::stored_spec(&*rows, id)?))) {
+                pending.extend(spec.awaited().filter(|on| seen.insert(JobRef::clone(on))).cloned());
+
+                let written = written_files(id, &spec);
+                if !written.is_empty() && self.can_read(id) {
+                    files.extend(written);
+                }
+            }
+        }
+        files
+    }
+
+    fn members_of(&self, rows: &dyn RowReader, group: &Arc<str>) -> Vec<JobId> {
+        let submitter = &self.submitter;
+        let table = self.view.step(|state, rows| state.table_batch(rows, group, &submitter.user, submitter.sender));
+        let Some(batch) = &table.batch else { return Vec::new() };
+        let is_in_batch =
+            |id: &JobId| read_memberships(rows, *id).iter().any(|place| place.batch == batch.id && is_member(place));
+
+        let mut members = Vec::new();
+        let mut after = JobId(0);
+        loop {
+            let page = table.listed.candidates_after(rows, after, ROWS_PER_LOCK);
+            let Some(last) = page.last() else { return members };
+            after = *last;
+            members.extend(page.into_iter().filter(is_in_batch));
+        }
+    }
+
+    fn can_read(&self, id: JobId) -> bool {
+        if self.submitter.scope.as_ref().is_none_or(|scope| !scope.is_enforced()) {
+            return true;
+        }
+        let jobs = read::read_jobs(self.view, &[id], &[]);
+        jobs.value.into_iter().flatten().any(|mut details| self.is_visible(&*jobs.rows, &mut details))
+    }
+}
+
+/// Returns a job's declared outputs, and the files that receive its standard output and error.
+fn written_files(id: JobId, spec: &Spec) -> Vec<Arc<str>> {
+    let declared = spec.files.iter().flat_map(|files| &files.outputs);
+    let mut files: Vec<Arc<str>> = declared.map(|path| (**path).into()).collect();
+
+    for op in spec.ops.iter().filter(|op| op.stream_files().next().is_some()) {
+        if let Payload::Args(args) = &op.payload
+            && let Ok(args) = serde_json::from_str(&args.0)
+        {
+            files.extend(output_files(&args, id.0).into_iter().map(|(_, path)| path.into()));
+        }
+    }
+    files
+}

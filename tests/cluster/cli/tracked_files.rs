@@ -1,0 +1,195 @@
+//! Keyed work that runs again because of its files (docs/reference/files.md).
+
+use std::fs;
+
+use crate::harness::{Cluster, LATEST_RELEASE_LEVEL, SETTLE, bash, bash_ok, eventually, jobs::listed_statuses};
+
+fn write(cluster: &Cluster, name: &str, content: &str) {
+    fs::write(cluster.directory().join(name), content).expect("the directory is writable");
+}
+
+fn read(cluster: &Cluster, name: &str) -> String {
+    fs::read_to_string(cluster.directory().join(name)).expect("the file exists")
+}
+
+/// Runs a script, and returns the sorted words that its jobs have appended to `runs`.
+#[track_caller]
+fn runs(cluster: &Cluster, script: &str) -> String {
+    bash_ok(cluster, &format!(": > runs && {{ {script}; }} > /dev/null && sort runs | xargs")).trim().to_owned()
+}
+
+/// Returns the plan of a submission that succeeds.
+#[track_caller]
+fn plan(cluster: &Cluster, submit: &str) -> String {
+    bash_ok(cluster, &format!("{submit} 2>&1"))
+}
+
+#[test]
+fn submit_after_editing_a_script_runs_its_rows_and_their_merge() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s\na\nb\n");
+    write(&cluster, "a.sh", "echo a >> runs");
+    write(&cluster, "b.sh", "echo b >> runs");
+    let table = "raftq submit -g fit --table t.csv --key s --prune --shell 'cd . && sh {s}.sh'";
+    let merge = "raftq submit -g all --key all -d group:fit:succeeded --wait --shell 'echo merge >> runs'";
+    let script = format!("{table} && {merge}");
+    assert_eq!(runs(&cluster, &script), "a b merge");
+    assert_eq!(runs(&cluster, &format!("touch a.sh && {script}")), "");
+
+    write(&cluster, "b.sh", "echo B >> runs");
+    let planned = plan(&cluster, &format!("{table} --dry-run"));
+
+    assert!(planned.contains("tracking 2 inputs (a.sh, b.sh)"), "{planned}");
+    assert!(planned.contains("replacing 1 job (line 3): b.sh has changed"), "{planned}");
+    assert_eq!(runs(&cluster, &script), "B merge");
+    assert_eq!(runs(&cluster, &script), "");
+}
+
+#[test]
+fn submit_with_changed_input_or_missing_output_runs_only_that_row() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s,extra\na,\nb,\nc,t.csv\n");
+    bash_ok(&cluster, "mkdir a b c && echo 1 | tee a/in b/in c/in");
+    let submit = "raftq submit -g fit --table t.csv --key s --wait --input {s} --input {extra} --output {s}.out \
+                  --shell 'echo {s} >> runs; cat {s}/* > {s}.out'";
+    assert_eq!(runs(&cluster, submit), "a b c");
+
+    assert_eq!(runs(&cluster, &format!("echo 2 > b/more && {submit}")), "b");
+    assert_eq!(runs(&cluster, &format!("rm c.out && {submit}")), "c");
+    assert_eq!(runs(&cluster, &format!("rm c.out && {submit}")), "c");
+    assert_eq!(runs(&cluster, submit), "");
+}
+
+#[test]
+fn submit_while_the_job_waits_keeps_it_despite_its_missing_output() {
+    let cluster = Cluster::of_one();
+    let submit = "raftq submit -q hold -g fit --key fit --output out -- true";
+
+    assert_eq!(bash_ok(&cluster, submit), bash_ok(&cluster, submit));
+}
+
+#[test]
+fn submit_with_input_from_an_earlier_submission_counts_it_through_that_job() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "source", "echo run >> runs\n");
+    let script = "id=$(raftq submit -g build --key build --input source --output bin/tool \
+                  --shell 'mkdir -p bin; { cat source; echo \"# $RAFTQ_JOB_ID\"; } > bin/tool') && \
+                  raftq submit -g test --key test -d $id:succeeded --stdout report -- echo tested && \
+                  raftq submit -g run --key run -d group:test:succeeded --input bin --input report --wait -- sh bin/tool";
+
+    assert_eq!(runs(&cluster, script), "run");
+    assert_eq!(runs(&cluster, script), "");
+    assert_eq!(runs(&cluster, &format!("rm -r bin && {script}")), "run");
+    assert_eq!(runs(&cluster, script), "");
+}
+
+#[test]
+fn submit_pipeline_with_a_missing_output_runs_everything_downstream() {
+    let cluster = Cluster::of_one();
+    let line = |name: &str, more: &str| {
+        let shell = format!("echo {name} >> runs; echo $RAFTQ_JOB_ID > {name}");
+        format!(r#"{{"as": "{name}", "groups": ["p"], "shell": "{shell}", "outputs": ["{name}"]{more}}}"#)
+    };
+    let lines = [
+        line("a", ""),
+        line("b", r#", "inputs": ["a"], "depends": [["@a", ["success"]]]"#),
+        line("c", r#", "inputs": ["./a", "b"], "depends": [[-1, ["success"]]]"#),
+    ];
+    write(&cluster, "p.jsonl", &lines.join("\n"));
+    let submit = "raftq submit --file p.jsonl --key as --prune --per-request 1";
+    assert_eq!(runs(&cluster, &format!("{submit} --wait")), "a b c");
+    assert_eq!(runs(&cluster, &format!("{submit} --wait")), "");
+
+    let planned = plan(&cluster, &format!("rm b && {submit} --dry-run"));
+
+    assert!(planned.contains("1 kept, 0 new, 2 replaced"), "{planned}");
+    assert!(planned.contains("(line 2): b is missing"), "{planned}");
+    assert_eq!(runs(&cluster, &format!("{submit} --wait")), "b c");
+}
+
+#[test]
+fn submit_with_a_path_that_cannot_be_checked_submits_nothing() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s\nt.csv\nabsent\n");
+    let reader = r#"{"as": "b", "groups": ["p"], "shell": "true", "inputs": ["t.csv"]}"#;
+    let writer = r#"{"as": "a", "groups": ["p"], "shell": "true", "outputs": ["t.csv"]}"#;
+    write(&cluster, "p.jsonl", &format!("{writer}\n{reader}"));
+    bash_ok(&cluster, "mkfifo fifo");
+
+    for (flags, cause) in [
+        ("-g g --key s --table t.csv --input {s} -- true", "line 3: cannot check the input absent"),
+        ("-g g --key s --table t.csv --output {S}.out -- true", "`{S}` names no column"),
+        ("-g g --key k --input fifo -- true", "expected a regular file"),
+        ("-g g --key k --input '' -- true", "expected the path"),
+        ("-g g --key k --input t.csv --output t.csv -- true", "the job also writes to it"),
+        ("-g g --key k --output '*.out' -- true", "name each file"),
+        ("-g g --key k --output s3://bucket/out -- true", "expected the path"),
+        ("-g g --key k --output /only/on/the/worker -- true", "does not exist on this machine"),
+        ("--output out -- true", "--stdout FILE"),
+        ("--file p.jsonl", "requires `--key as`"),
+        ("--file p.jsonl --key as", "line 2: cannot track the input t.csv: line 1 writes to it"),
+    ] {
+        let output = bash(&cluster, &format!("raftq submit {flags}"));
+        assert_eq!(output.code, 2, "{flags}: {}", output.stderr);
+        assert!(output.stderr.contains(cause), "{flags}: {}", output.stderr);
+    }
+    assert_eq!(listed_statuses(&cluster), "");
+}
+
+#[test]
+fn replace_job_starts_only_its_own_stdout_file_afresh() {
+    let cluster = Cluster::of_one();
+    let submit = |key: &str, text: &str| {
+        bash_ok(&cluster, &format!("raftq submit -g {key} --key {key} --wait --stdout {key}.log -- echo {text}"))
+    };
+    write(&cluster, "own.log", "0\n");
+    submit("own", "1");
+    submit("shared", "1");
+    bash_ok(&cluster, "raftq submit --wait --stderr ./shared.log --shell 'echo other >&2'");
+    assert_eq!(read(&cluster, "own.log"), "0\n1\n");
+
+    let id = submit("own", "2");
+    submit("shared", "2");
+    assert_eq!(read(&cluster, "own.log"), "2\n");
+    assert_eq!(read(&cluster, "shared.log"), "1\nother\n2\n");
+
+    bash_ok(&cluster, &format!("raftq rerun {} && raftq wait -g own", id.trim()));
+    assert_eq!(read(&cluster, "own.log"), "2\n");
+
+    bash_ok(&cluster, "raftq delete 3");
+    submit("shared", "3");
+    assert_eq!(read(&cluster, "shared.log"), "3\n");
+}
+
+#[test]
+fn retry_replacing_job_keeps_the_output_of_its_first_attempt() {
+    let cluster = Cluster::of_one();
+    let submit = "raftq submit -g g --key k --wait --stdout log";
+    bash_ok(&cluster, &format!("{submit} -- echo old"));
+
+    let fails_once = format!("{submit} --shell 'echo new; test -e fixed'");
+    bash_ok(&cluster, &format!("! {fails_once} && touch fixed && {fails_once}"));
+
+    assert_eq!(read(&cluster, "log"), "new\nnew\n");
+}
+
+#[test]
+fn submit_work_from_before_the_upgrade_keeps_it_and_notices_the_next_edit() {
+    let cluster = Cluster::builder().nodes(1).configure();
+    let node = cluster.node(1);
+    node.start_with(&["--init-if-new", "--feature-level-max", &LATEST_RELEASE_LEVEL.to_string()]);
+    cluster.settle();
+    write(&cluster, "t.csv", "s\na\nb\n");
+    write(&cluster, "fit.sh", "echo $1 >> runs");
+    let submit = |flags: &str| format!("raftq submit -g fit --table t.csv --key s --wait {flags} -- sh fit.sh {{s}}");
+    assert_eq!(runs(&cluster, &submit("")), "a b");
+    assert!(bash(&cluster, &submit("--input t.csv")).stderr.contains("upgrade is not complete"));
+
+    node.kill();
+    node.start_with(&[]);
+    eventually("the level rises", SETTLE, || plan(&cluster, &submit("--dry-run")).contains("tracking").then_some(()));
+    assert_eq!(runs(&cluster, &submit("--input t.csv")), "");
+
+    write(&cluster, "fit.sh", "echo new-$1 >> runs");
+    assert_eq!(runs(&cluster, &submit("--input t.csv")), "new-a new-b");
+}
