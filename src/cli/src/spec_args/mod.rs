@@ -150,8 +150,8 @@ impl SpecArgs {
     }
 
     fn check_outcomes(&self) -> Result<(), CliError> {
-        let unstated = self.outside_dependencies().filter(|depends| depends.accept.is_empty());
-        let Some(group) = unstated.filter_map(warnings::dependency_group).next() else { return Ok(()) };
+        let mut unstated = self.outside_dependencies().filter(|depends| depends.accept.is_empty());
+        let Some(group) = unstated.find_map(warnings::dependency_group) else { return Ok(()) };
         Err(CliError::usage(format!(
             "cannot depend on group `{group}` without an outcome: write -d group:{group}:succeeded, or \
              -d group:{group}:any to run after any outcome"
