@@ -12,7 +12,17 @@ use crate::{
 };
 
 /// The deliberate breaks: a part of the difference as this test prints it, and the bold title of the entry in CHANGELOG.md.
-const BREAKS: &[(&str, &str)] = &[("/checksum is gone", "The `checksum` of receipts and replays")];
+const BREAKS: &[(&str, &str)] = &[
+    ("/checksum is gone", "The `checksum` of receipts and replays"),
+    ("/other_schedule is gone", PLAN_FIELDS),
+    ("/run_at is gone", PLAN_FIELDS),
+    ("/run_has_succeeded is gone", PLAN_FIELDS),
+    ("/has_owners is gone", PLAN_FIELDS),
+    ("RowPlan/properties/table is gone", PLAN_FIELDS),
+    ("RowPlan/properties/shared is gone", PLAN_FIELDS),
+    ("ExistingJob/properties/directory is gone", PLAN_FIELDS),
+];
+const PLAN_FIELDS: &str = "A plan no longer describes runs, source tables or working directories";
 /// Documentation keywords, whose values may change.
 const TEXTS: [&str; 3] = ["description", "summary", "examples"];
 /// Validation keywords. A new constraint would reject requests that were written for an earlier release.

@@ -15,7 +15,7 @@ const MAX_NAMED_BLOCKERS = 3;
  * @param {Job} job
  */
 export function jobTitle(job) {
-  const name = job.name ? plain(job.name) : "";
+  const name = job.name ? plain(job.name) : job.key && job.index === null ? plain(job.key) : "";
   const title = job.title ?? "";
   // An application job is named after its function, such as `tasks:send_mail` for `send_mail("ann")`.
   const repeatsName = name === title || (title.indexOf("(") > 0 && name.endsWith(title.split("(")[0]));

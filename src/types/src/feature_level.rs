@@ -359,6 +359,8 @@ rules! {
         jobs_keep_their_limits,
         /// A job stores the token that submitted it, and a lease the key that signs its command's credential.
         commands_have_credentials,
+        /// A keyed job records its key and its submitting directory, and a row without a key no longer records its tables.
+        keys_have_directories,
     }
 }
 

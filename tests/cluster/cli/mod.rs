@@ -12,6 +12,7 @@ mod files;
 mod help;
 mod hold;
 mod input_forms;
+mod keys;
 mod local_node;
 mod logs;
 mod retry_and_cancel;

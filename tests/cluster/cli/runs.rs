@@ -26,7 +26,7 @@ fn rerun_row_repeatedly_keeps_one_result_per_index() {
 fn resubmit_corrected_table_repairs_the_batch_and_runs_its_callback() {
     let cluster = Cluster::of_one();
     let table = |rows: &str| format!(r#"printf '{{"file": "%s", "lr": 1e-3}}\n' {rows} > t.jsonl"#);
-    let submit = "raftq submit -g s --once --table t.jsonl --stdout logs/{file}.log -- cat {file}";
+    let submit = "raftq submit -g s --key file --prune --table t.jsonl --stdout logs/{file}.log -- cat {file}";
     bash_ok(&cluster, &format!("touch a b c new && {} && {submit}", table("a typo c")));
     assert_eq!(bash_ok(&cluster, "raftq submit -d group:s:success -- true"), "4\n");
     assert_eq!(bash(&cluster, "raftq wait -g s").code, 1);
@@ -35,10 +35,23 @@ fn resubmit_corrected_table_repairs_the_batch_and_runs_its_callback() {
     assert!(forecast.contains("would_change\t1"), "{forecast}");
 
     let output = bash(&cluster, &format!("{} && {submit}", table("a b new c")));
-    assert!(output.stderr.contains("replaces 1 job in group s: 2"), "{}", output.stderr);
+    assert!(output.stderr.contains("1 removed (job 2)"), "{}", output.stderr);
     bash_ok(&cluster, "raftq wait 4 && raftq wait -g s && test -e logs/new.log");
     let export = bash_ok(&cluster, "raftq list -g s --format csv -o index,params.file --sort index");
-    assert_eq!(export, "index,file\n1,a\n2,b\n3,c\n4,new\n");
+    assert_eq!(export, "index,file\n1,a\n3,c\n4,b\n5,new\n");
+}
+
+#[test]
+fn resubmit_with_once_never_takes_a_line_for_a_correction() {
+    let cluster = Cluster::of_one();
+    for (group, list) in [("lines", "--commands -"), ("rows", "--table rows -- {pwd}")] {
+        let submit = |last: &str| {
+            format!("printf '%s\\n' pwd true {last} > rows; raftq submit -g {group} --once --wait {list} < rows")
+        };
+        assert_eq!(bash(&cluster, &submit("false")).code, 1);
+        bash_ok(&cluster, &submit("echo"));
+        assert_eq!(bash(&cluster, &format!("raftq wait -g {group}")).code, 1, "{group}");
+    }
 }
 
 #[test]

@@ -66,21 +66,6 @@ fn submit_reordered_table_with_once_runs_only_new_and_failed_rows() {
 }
 
 #[test]
-fn submit_second_run_into_failed_batch_warns_until_it_is_discarded() {
-    let cluster = Cluster::of_one();
-    let submit = "raftq submit -g s --array '1, 2' --wait -- test -e fixed";
-    let first = bash(&cluster, submit);
-    assert_eq!(first.code, 1, "{}", first.stderr);
-    assert!(!first.stderr.contains("already has"), "{}", first.stderr);
-    let second = bash(&cluster, submit);
-    assert!(second.stderr.contains("already has 2 failed jobs"), "{}", second.stderr);
-
-    let third = bash(&cluster, &format!("raftq cancel -g s --kill && touch fixed && {submit} && raftq wait -g s"));
-    assert_eq!(third.code, 0, "{}", third.stderr);
-    assert!(!third.stderr.contains("already has"), "{}", third.stderr);
-}
-
-#[test]
 fn submit_with_misleading_flags_fails() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq limit set smtp --rate 1000/day");

@@ -516,7 +516,7 @@ fn resubmit_with_fewer_dependencies_prints_warning() {
 }
 
 #[test]
-fn resubmit_reports_old_failed_job_that_blocks_merge() {
+fn resubmit_changed_line_leaves_failed_job_that_blocks_merge() {
     let cluster = Cluster::of_one();
     let list = |part: &str| {
         let merge = r#"{"shell": "echo merge >> ran", "depends": [["group:p", []]]}"#;
@@ -534,7 +534,6 @@ fn resubmit_reports_old_failed_job_that_blocks_merge() {
 
     let printed = bash(&cluster, &list("echo part >> ran")).stdout;
     assert!(printed.starts_with("3\n4\n"), "{printed}");
-    assert!(printed.contains("1 failed job outside this list (1)"), "{printed}");
     let live = bash(&cluster, "raftq retry 2 2>&1");
     assert_ne!(live.code, 0, "{}", live.stdout);
     assert!(live.stdout.contains("job 4 has replaced this job"), "{}", live.stdout);

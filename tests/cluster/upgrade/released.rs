@@ -252,6 +252,11 @@ fn resubmit_keyed_commands(release: &Fixture, session: &Session) {
 
     assert_eq!(code, Some(0), "{stdout}");
     assert_eq!(stdout, format!("{}\n{}\n", release.job_named("lane-a"), release.job_named("lane-b")));
+
+    // Without one member, the cluster stays at a level that records no keys.
+    let records_keys = session.post("/v1/groups/lanes/plan", &json!({"rows": []})).ok()["records_keys"] == true;
+    let (_, keys) = Process::output(session.cluster, &["list", "--group", "lanes", "-o", "key"]);
+    assert_eq!(keys, if records_keys { "a\nb\n" } else { "-\n-\n" }, "the stored jobs adopt their keys");
 }
 
 /// Finishes the replacement of a keyed row, which the old job's dependent and the batch must both follow.

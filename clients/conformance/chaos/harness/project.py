@@ -1,6 +1,7 @@
 """A random script of keyed tables, pipelines and merges, which can also be written as a Makefile.
 
-A job waits for a replaced job to stop only if the two have the same key, so no other jobs share a target.
+A job waits for a replaced job to stop only if the two have the same key, so no other jobs share a target. The first key
+of each group stays, because `--prune` never removes every key.
 """
 
 import json
@@ -58,14 +59,15 @@ class Table:
     def edit(self, names: Names, earlier: list[str]) -> None:
         choices = names.choices
         sample = choices.choice(list(self.rows))
+        is_first = sample == next(iter(self.rows))
         match choices.choice(["label", "children", "children", "add", "remove", "rename", "command", "inputs"]):
             case "label":
                 self.rows[sample].label = names.label()
             case "children":
                 self.rows[sample].children = (self.rows[sample].children + choices.randint(1, 2)) % 3
-            case "remove" if len(self.rows) > 1:
+            case "remove" if not is_first:
                 del self.rows[sample]
-            case "rename":
+            case "rename" if not is_first:
                 self.rows[names.fresh()] = self.rows.pop(sample)
             case "command":
                 self.version = names.fresh()
@@ -110,6 +112,7 @@ class Fanout:
     def edit(self, names: Names, _earlier: list[str]) -> None:
         choices = names.choices
         sample = choices.choice(list(self.rows))
+        is_first = sample == next(iter(self.rows))
         match choices.choice(["label", "label", "label", "parts", "remove", "add", "group"]):
             case "label":
                 self.rows[sample].label = names.label()
@@ -117,7 +120,7 @@ class Fanout:
                 self.rows[sample].children = 3 - self.rows[sample].children
             case "group":
                 self.parts_group = f"{self.group}.parts" if self.parts_group == self.group else self.group
-            case "remove" if len(self.rows) > 1:
+            case "remove" if not is_first:
                 del self.rows[sample]
             case _:
                 self.rows[names.fresh()] = Row(children=1)
@@ -224,7 +227,7 @@ class Merge:
     def edit(self, names: Names, earlier: list[str]) -> None:
         choices = names.choices
         match choices.choice(["label", "label", "rename", "inputs"]):
-            case "rename":
+            case "rename" if self.group in self.inputs:
                 self.name = names.fresh()
             case "inputs" if self.group not in self.inputs:
                 self.inputs = choices.sample(earlier, choices.randint(1, min(len(earlier), 2)))

@@ -67,14 +67,6 @@ class Terminal:
         script = ["script", "-qec", line, "/dev/null"]
         return subprocess.run(script, env=self._environment, stdin=subprocess.DEVNULL, capture_output=True, text=True).stdout
 
-    def answer_prompt(self, answer: str, *arguments: str) -> str:
-        """Runs a command as an interactive shell would, and returns what the pseudo-terminal shows."""
-        script = ["script", "-qec", f"exec {shlex.join([*self._command, *arguments])}", "/dev/null"]
-        result = subprocess.run(
-            script, cwd=self.directory, env=self._environment, input=f"{answer}\n", capture_output=True, text=True
-        )
-        return result.stdout
-
     def submit_list(self, specs: list[Json], *options: str) -> None:
         lines = [json.dumps(spec | {"groups": [self.name]}) for spec in specs]
         self.run("submit", *options, "--file", "-", stdin="\n".join(lines))

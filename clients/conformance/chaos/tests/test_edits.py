@@ -1,6 +1,5 @@
 """A pipeline that went through edits, failures and repairs ends like its final form, submitted once."""
 
-import json
 import random
 
 from chaos.promises import Promise
@@ -9,7 +8,6 @@ from chaos.promises import Promise
 BAD = "bad"
 CASES = 6
 KEYED = ["--key", "as"]
-DOUBT = "may be stale"
 
 
 def run_pipeline(terminal, versions, *options):
@@ -79,24 +77,6 @@ def test_pipeline_after_edits_and_repairs_equals_final_pipeline(terminal, verdic
     for case in range(CASES * repetitions):
         outcomes = compare_histories(terminal, random.Random(f"{seed}.{case}"), run_pipeline, edit_pipeline)
         verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, terminal.take_transcript())
-
-
-def test_list_without_key_after_edits_is_right_or_doubtful(terminal, seed, repetitions):
-    choices = random.Random(seed)
-    for scope in ["groups", "queue"] * repetitions:
-        terminal.start_over()
-        first = dict.fromkeys("abc", "0")
-        edited = first | {choices.choice("abc"): "1"}
-        shared = {"groups": [terminal.name]} if scope == "groups" else {}
-
-        for count, form in enumerate([first, first, edited, first]):
-            specs = [{"shell": f"echo {version} >{name}", **shared} for name, version in form.items()]
-            specs[-1]["depends"] = [[-1, ["success"]]]
-            terminal.run("submit", "--once", "--wait", "--file", "-", stdin="\n".join(map(json.dumps, specs)))
-
-            files = {name: (terminal.directory / name).read_text().strip() for name in form}
-            assert files == form or DOUBT in terminal.last_notes, terminal.take_transcript()
-            assert count > 1 or DOUBT not in terminal.last_notes, terminal.take_transcript()
 
 
 def test_pipeline_after_deletion_names_the_flag_that_completes_it(terminal, verdict, seed):

@@ -187,43 +187,6 @@ def test_prune_stops_every_stage_of_a_removed_sample(terminal):
     assert terminal.run("list", *ids, "-o", "state").split() == ["waiting", "waiting", "canceled", "canceled"]
 
 
-def test_second_named_job_names_the_first_without_recommending_prune(terminal):
-    submit = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key"]
-    merge = terminal.run(*submit, "merge", "--", "true").strip()
-
-    terminal.run(*submit, "plot", "--", "true")
-
-    assert f"({merge})" in terminal.last_notes
-    assert "--prune" not in terminal.last_notes
-
-
-def test_second_stage_in_the_group_of_the_first_warns(terminal):
-    table = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "s", "--table", "-"]
-    terminal.run(*table, "--", "./trim", stdin="s\na\n")
-
-    terminal.run(*table, f"--depends=group:{terminal.name}:success", "--", "./align", stdin="s\na\n")
-
-    assert "give it its own group" in terminal.last_notes
-
-
-def test_files_with_one_name_and_different_further_groups_keep_their_jobs(terminal):
-    def submit(sample, *options):
-        line = {"as": "align", "queue": terminal.name, "groups": [terminal.name, terminal.name + sample], "shell": sample}
-        return int(terminal.run("submit", "--key", "as", "--file", "-", *options, stdin=json.dumps(line)))
-
-    def statuses(ids):
-        return [terminal.api.call("GET", f"/v1/jobs/{job}")["status"] for job in ids]
-
-    ids = [submit(sample) for sample in "abc"]
-    assert statuses(ids) == ["queued"] * 3
-    assert [submit(sample) for sample in "abc"] == ids
-    assert "they stay" in terminal.last_notes
-
-    assert submit("b", "--prune") == ids[1]
-    assert "same names but other groups" in terminal.last_notes
-    assert statuses(ids) == ["canceled", "queued", "canceled"]
-
-
 def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
     submit = ["submit", "--queue", terminal.name, "--group"]
     warnings = []
@@ -234,30 +197,6 @@ def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
             warnings.append("jobs of another user" in operator.last_notes)
 
     assert warnings == [False, True]
-
-
-def test_second_project_warns_and_cancels_the_first_ones_merge(terminal):
-    table = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "s", "--prune", "--table", "-", "--", "true"]
-    mouse = terminal.directory
-    terminal.run(*table, stdin="s\nS1\nS2\n")
-    merge = terminal.run("submit", "--once", "--depends", f"group:{terminal.name}:success", "--", "true").strip()
-
-    terminal.start_over()
-    terminal.run(*table, stdin="s\nS1\n")
-
-    assert f"for {terminal.directory} replaces or removes 2 jobs of {mouse}" in terminal.last_notes, terminal.take_transcript()
-    assert terminal.run("list", merge, "-o", "status") == "canceled\n"
-
-
-def test_second_project_in_interactive_shell_asks_first(terminal):
-    job = ["submit", "--group", terminal.name, "--queue", terminal.name, "--key", "job", "--", "true"]
-    first = terminal.run(*job).strip()
-
-    terminal.start_over()
-    screen = terminal.answer_prompt("n", *job)
-
-    assert "nothing was changed" in screen
-    assert terminal.run("list", first, "-o", "status") == "queued\n"
 
 
 def test_plan_says_why_rows_are_replaced_and_which_are_running(terminal):

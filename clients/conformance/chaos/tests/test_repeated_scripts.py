@@ -1,7 +1,5 @@
 """A script with `--once` gives the right result each time that it runs, whatever happens in between."""
 
-import itertools
-
 import pytest
 
 ROUNDS = 3
@@ -34,51 +32,3 @@ def test_written_key_runs_once_and_warns_of_changed_inputs(lifetime, repetitions
 
         user.wait_until_idle()
         lifetime.choices.choice([lifetime.disturb, lifetime.age])()
-
-
-@pytest.mark.parametrize("length", [2, 20])
-def test_corrected_row_replaces_only_a_row_of_its_own_table(lifetime, repetitions, length):
-    user = lifetime.user
-    amounts = map(str, itertools.count(1))
-    control = next(amounts)
-    tables = {name: [control, *itertools.islice(amounts, length)] for name in ("first.csv", "second.csv")}
-    for name, rows in tables.items():
-        submit_table(user, name, rows)
-
-    # The last correction is to the row that both tables have, which the other table still needs.
-    for position in [*lifetime.choices.choices(range(1, length + 1), k=ROUNDS * repetitions), 0]:
-        lifetime.disturb()
-        name = lifetime.choices.choice(list(tables))
-        tables[name][position] = next(amounts)
-        submit_table(user, name, lifetime.choices.sample(tables[name], length + 1))
-
-        assert user.results("--group", user.name) == sorted(set().union(*tables.values())), user.take_transcript()
-
-
-def test_removing_failed_row_repairs_the_batch(lifetime):
-    user = lifetime.user
-    submit_table(user, "amounts.csv", ["10", "typo", "30"], exit_code=1)
-    lifetime.age()
-
-    submit_table(user, "amounts.csv", ["10", "30"])
-
-    assert user.results("--group", user.name) == ["10", "30"], user.take_transcript()
-
-
-def test_table_that_starts_a_batch_names_the_rows_that_it_leaves_behind(lifetime):
-    user = lifetime.user
-    submit_table(user, "first.csv", ["1"])
-    submit_table(user, "second.csv", ["2"])
-    lifetime.end_batch()
-
-    submit_table(user, "first.csv", ["1", "3"])
-    assert "new batch omits 1 earlier job" in user.last_notes
-
-    submit_table(user, "second.csv", ["2"])
-    assert user.results("--group", user.name) == ["1", "2", "3"], user.take_transcript()
-
-
-def submit_table(user, name, rows, exit_code=0):
-    (user.directory / name).write_text("\n".join(["amount", *rows]))
-    command = "expr {amount} + 0 > $RAFTQ_RESULT_FILE"
-    user.run("submit", "--group", user.name, "--once", "--wait", "--table", name, "--shell", command, exit_codes=(exit_code,))

@@ -243,9 +243,6 @@ def test_script_with_new_batch_leaves_the_night_alone(node, terminal, identity, 
     rows = claim(terminal, "exec")
     if night == "failed":
         end(terminal, rows, "failure")
-    else:
-        run_table(terminal, "ac", "--prune", exit_codes=(2,))
-        assert "--new-batch" in terminal.last_notes
 
     run_table(terminal, "ac", "--prune", "--new-batch")
     by_hand = submit_publisher(terminal, identity)
@@ -257,107 +254,6 @@ def test_script_with_new_batch_leaves_the_night_alone(node, terminal, identity, 
         end(terminal, rows)
         assert publish(terminal) == [nightly]
         assert run_states(node, terminal) == ["succeeded"]
-
-
-@pytest.mark.parametrize(("failures", "was_tried"), [(0, False), (1, False), (1, True), (3, False)])
-def test_tables_by_hand_correct_a_night_that_waits_or_has_failed(node, terminal, verdict, seed, failures, was_tried):
-    second = f"{terminal.name}.second"
-    choices = random.Random(seed)
-    tables = ["".join(sorted(choices.sample("abcd", 2))) for _ in range(max(failures, 1) + 1)]
-
-    def submit_tables(rows, **settings):
-        run_table(terminal, rows, "--prune", **settings)
-        run_table(terminal, rows.upper(), "--prune", f"--depends=group:{terminal.name}:success", group=second, **settings)
-
-    if was_tried:
-        # The correction then replaces rows that were never in the night's batch.
-        submit_tables(tables[-1])
-        work(terminal, "failure")
-        node.administer("cancel", "--queue", terminal.name, "--state", "failed,waiting", "--yes")
-
-    nightly = start_night(node, terminal, partial(submit_tables, tables[0]), last_group=second)
-    for rows in tables[1:]:
-        if failures:
-            work(terminal, "failure")
-        submit_tables(rows)
-        assert publish(terminal) == []
-
-    observed = (work(terminal), work(terminal), publish(terminal), run_states(node, terminal))
-    outcomes = {"expected": (tables[-1], tables[-1].upper(), [nightly], ["succeeded"]), "observed": observed}
-    verdict.compare(Promise.RUN_OUTCOMES, outcomes, terminal.take_transcript())
-
-
-@pytest.mark.parametrize(
-    ("options", "members", "state"), [(["--prune"], 1, "succeeded"), ([], 3, "failed")], ids=["alone", "added"]
-)
-def test_table_by_hand_changes_a_good_night_only_without_prune(node, terminal, options, members, state):
-    start_night(node, terminal, partial(run_table, terminal, "ab", "--prune"))
-    work(terminal)
-    publish(terminal)
-
-    run_table(terminal, "c", *options)
-    is_warned = f"changes a run of schedule `{terminal.name}`" in terminal.last_notes
-    work(terminal, "failure")
-
-    assert is_warned == (not options)
-    assert terminal.api.call("POST", f"/v1/groups/{terminal.name}/plan", {"rows": []})["members"] == members
-    assert run_states(node, terminal) == [state]
-
-
-def test_script_by_hand_names_the_kept_jobs_that_precede_a_night(node, terminal):
-    run_table(terminal, "a")
-    [early] = claim(terminal, "exec")
-    end(terminal, [early])
-    start_night(node, terminal, partial(run_table, terminal, "a"))
-    work(terminal)
-
-    run_table(terminal, "a", "--prune")
-    assert f"keeping 1 finished job ({early['job']['id']}) from before a scheduled run" in terminal.last_notes
-
-    run_table(terminal, "a", "--prune")
-    assert " run" not in terminal.last_notes
-
-
-def test_script_by_hand_names_its_callback_from_before_a_night(node, terminal):
-    run_table(terminal, "a")
-    earlier = submit_publisher(terminal, "--key=publish")
-    work(terminal, "failure")
-    start_night(node, terminal, partial(run_table, terminal, "b"), "--key=publish")
-    work(terminal)
-    publish(terminal)
-
-    run_table(terminal, "ac", "--prune")
-
-    assert f"can release 1 waiting job of an earlier batch ({earlier})" in terminal.last_notes
-
-
-def test_script_by_hand_names_the_time_of_the_night_that_it_changes(node, terminal):
-    add_schedule(node, terminal, "--cron", "@daily", "--paused")
-    for day in (10, 20):
-        backfill(node, terminal, day, day)
-        [run] = claim(terminal, "run")
-        run_table(terminal, "a", "--prune", in_job=run["job"]["id"])
-        end(terminal, [run])
-        work(terminal, "failure")
-
-    run_table(terminal, "b", "--prune")
-
-    # The CLI prints the local date.
-    assert re.search(rf"changes a run of schedule `{terminal.name}` \(1970-01-2[01] ", terminal.last_notes)
-
-
-def test_callback_by_hand_replaces_that_of_a_failed_night_only_with_prune(node, terminal):
-    start_night(node, terminal, partial(run_table, terminal, "a", "--prune"), "--key=publish")
-    work(terminal, "failure")
-    run_table(terminal, "b", "--prune")
-
-    by_hand = submit_publisher(terminal, "--key=publish")
-    assert "even its job with this key stays and can still run" in terminal.last_notes
-
-    assert submit_publisher(terminal, "--key=publish", prunes=True) == by_hand
-    work(terminal)
-    assert publish(terminal) == [by_hand]
-    assert run_states(node, terminal) == ["succeeded"]
 
 
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):

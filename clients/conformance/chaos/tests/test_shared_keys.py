@@ -82,7 +82,7 @@ def test_row_submitted_by_hand_and_by_a_job_runs_once_and_stays(terminal):
     terminal.echo_queued_jobs()
 
     by_hand = submit_table(terminal, group, dict.fromkeys(REFERENCES, 1))
-    submit_table(terminal, terminal.name, {"b": 1}, "--prune")
+    submit_table(terminal, terminal.name, {"a": 2})
 
     assert by_hand == by_job
     assert keys_in(terminal, group) == list(REFERENCES)
@@ -115,12 +115,11 @@ def test_prune_in_own_group_keeps_the_rows_of_other_submitters(terminal):
     assert keys_in(terminal, terminal.name) == ["a", "a1", "b", "b1"]
 
 
-@pytest.mark.parametrize(("key", "options"), [("part", []), ("part{}", ["--prune"])], ids=["same key", "prune"])
-def test_merge_warns_until_samples_stop_displacing_each_others_rows(terminal, key, options):
+def test_merge_warns_until_samples_stop_displacing_each_others_rows(terminal):
     group = f"{terminal.name}.parts"
     warnings = []
 
-    for version, (pattern, flags) in enumerate([(key, options), ("part{}", [])]):
+    for version, (pattern, flags) in enumerate([("part", []), ("part{}", ["--prune"])]):
         ids = submit_table(terminal, terminal.name, {"a": version, "b": version})
         grants = claim(terminal)
         for name, sample in zip("ab", ids, strict=True):
@@ -163,18 +162,6 @@ def test_merge_warns_if_a_new_batch_lacks_the_jobs_of_a_kept_sample(terminal):
         terminal.echo_queued_jobs()
 
     assert "does not receive everything" in terminal.last_notes
-
-
-def test_merge_names_both_projects_whose_jobs_fill_its_group(terminal):
-    group = f"{terminal.name}.parts"
-    first = terminal.directory
-    fan_out(terminal, {"a": 1}, group)
-
-    terminal.start_over()
-    fan_out(terminal, {"b": 1}, group)
-    submit_merge(terminal, group)
-
-    assert f"both {first} and {terminal.directory}" in terminal.last_notes
 
 
 def test_plan_counts_the_jobs_that_leave_with_a_sample(terminal):

@@ -123,7 +123,7 @@ def extend_after_callback(sheet):
     sheet.run(options=KEYED)
 
 
-def submit_plates_that_share_a_control(sheet, options=KEYED):
+def submit_plates_that_share_a_control(sheet, options):
     control = sheet.new_rows(sheet.choices.randint(0, 1))
     first = control | sheet.new_rows(2)
     second = control | sheet.new_rows(2)
@@ -191,12 +191,14 @@ def remove_failed_and_succeeded_rows(sheet):
 
 
 def correct_key_before_pruning(sheet):
-    """The first attempts lack --prune, so their rows are newer than the waiting callback."""
-    sheet.run(sheet.rows | {sheet.fresh(): BAD})
+    """The first attempts keep the wrong row, so their rows are newer than the waiting callback."""
+    wrong = {sheet.fresh(): BAD}
+    sheet.run(sheet.rows | wrong)
     callback = sheet.add_callback()
-    sheet.run(sheet.rows | {sheet.fresh(): sheet.choices.choice([BAD, sheet.fresh()])}, KEYED)
+    wrong |= {sheet.fresh(): sheet.choices.choice([BAD, sheet.fresh()])}
+    sheet.run(sheet.rows | wrong, KEYED)
     sheet.rows |= sheet.new_rows(1)
-    sheet.run(options=KEYED)
+    sheet.run(sheet.rows | wrong, KEYED)
 
     sheet.run()
     sheet.require({"expected": sheet.expected(), "the waiting callback's inputs": sheet.terminal.inputs(callback)})
@@ -254,7 +256,6 @@ def start_new_batch(sheet):
 EDITS = [
     change_one_row,
     extend_after_callback,
-    submit_plates_that_share_a_control,
     remove_one_and_correct_another,
     remove_and_restore,
     add_column,
@@ -297,7 +298,3 @@ def test_tables_without_key_lose_no_row(terminal, verdict, seed, repetitions):
         submit_plates_that_share_a_control(sheet, ["--once"])
         terminal.wait_until_idle()
         sheet.require({"expected": sheet.expected(), "results": terminal.results("--group", terminal.name)})
-
-    sheet.rows.popitem()
-    sheet.run(options=["--once"])
-    assert re.search(r"1 job that the table lacks .*--key", terminal.last_notes), terminal.take_transcript()

@@ -34,6 +34,8 @@ pub struct JobListQuery {
     pub worker: Option<String>,
     /// The job with this unique key.
     pub unique: Option<String>,
+    /// Selects the jobs with this key from `raftq submit --key`.
+    pub key: Option<String>,
     /// Selects jobs that contain all of these words in what their submitter attached, or in their error line.
     pub words: Option<String>,
     /// What a person typed into a search box. It is a filter if it begins by comparing a field, and words otherwise.

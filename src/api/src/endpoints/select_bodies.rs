@@ -31,6 +31,8 @@ pub struct SelectQuery {
     pub worker: Option<String>,
     /// Selects the jobs with this unique key.
     pub unique: Option<String>,
+    /// Selects the jobs with this key from `raftq submit --key`.
+    pub key: Option<String>,
     /// Words in what the submitter attached, or in the error line.
     pub words: Option<String>,
     /// A filter expression.

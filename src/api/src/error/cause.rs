@@ -98,6 +98,7 @@ impl CauseDetails {
             | StateCause::OwnKeyTaken { id }
             | StateCause::KeyOfOtherTenant { id }
             | StateCause::KeyOfOtherKind { id }
+            | StateCause::KeyOfOtherDirectory { id }
             | StateCause::KeyOfOtherUser { id }
             | StateCause::KeyOfFailedJob { id }
             | StateCause::NotReplaceable { id }

@@ -75,6 +75,7 @@ fn labels(spec: &Spec) -> impl Iterator<Item = &str> {
     single
         .into_iter()
         .flatten()
+        .chain(spec.key.iter().map(|key| &*key.name))
         .chain(spec.groups.iter().map(|group| &**group))
         .chain(spec.limits.iter().map(|(name, _)| &**name))
         .chain(spec.resources.keys().map(|name| &**name))

@@ -118,14 +118,15 @@ impl JobDoc<'_> {
     }
 
     /// Returns the fields that accompany the selected ones.
-    fn implied_fields(&self) -> &'static [Field] {
+    fn implied_fields(&self) -> [&'static [Field]; 2] {
         // A client that reads the status must learn that another job continues the work.
-        let has_continued = self.parts.job.continued_as().is_some();
-        if has_continued && self.fields.contains(&Field::Status) {
-            &[Field::ContinuedAs, Field::LatestContinuation]
-        } else {
-            &[]
-        }
+        let has_continued = self.parts.job.continued_as().is_some() && self.fields.contains(&Field::Status);
+        let links: &[Field] = if has_continued { &[Field::ContinuedAs, Field::LatestContinuation] } else { &[] };
+
+        // A key often stands in for a name, and a node that lacks the field would reject a request for it.
+        let has_key = self.parts.spec.as_ref().is_some_and(|spec| spec.key.is_some());
+        let key: &[Field] = if has_key && self.fields.contains(&Field::Name) { &[Field::Key] } else { &[] };
+        [links, key]
     }
 
     /// Marks the job as an example of `count` similar ones.
@@ -139,7 +140,7 @@ impl Serialize for JobDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.fields.len()))?;
         let is_whole = self.is_whole();
-        let implied = self.implied_fields().iter().filter(|field| !self.fields.contains(field));
+        let implied = self.implied_fields().into_iter().flatten().filter(|field| !self.fields.contains(field));
 
         for &field in self.fields.iter().chain(implied) {
             let value = FieldValue { doc: self, field };

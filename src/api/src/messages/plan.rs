@@ -34,6 +34,9 @@ pub struct PlanRequest {
     /// Requests the `dependents` of these jobs. For a `pipeline`, a dependency on a group does not count.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub dependents_of: Vec<JobId>,
+    /// The submitting directory. A row never finds the job of another directory.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory: Option<Arc<str>>,
 }
 
 /// One version of a row.
@@ -82,18 +85,15 @@ pub struct PlanResponse {
     /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_run: Option<bool>,
-    /// The schedule whose run owns that batch, if the request is from outside the run.
+    /// Whether the cluster accepts `keys` and `directory`. Omitted if false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub other_schedule: Option<Arc<str>>,
-    /// That run's scheduled time, or else when it was triggered, in milliseconds since 1970.
+    pub records_keys: Option<bool>,
+    /// The directory to which the keyed work of that batch belongs. Only for a request that has nothing but a `kind`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub run_at: Option<u64>,
-    /// Whether that run has succeeded. Omitted if false.
+    pub directory: Option<Arc<str>>,
+    /// The directory of the running job that sends such a request. Empty if that job has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub run_has_succeeded: Option<bool>,
-    /// Whether keyed jobs have submitted members of that batch. Omitted if false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub has_owners: Option<bool>,
+    pub inherited_directory: Option<Arc<str>>,
     /// The members of that batch that are of the requested `kind`, without their descendants.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub listed: Vec<ExistingJob>,
@@ -128,12 +128,9 @@ pub struct RowPlan {
     pub member: bool,
     /// Whether that job would be replaced if one of its inputs got a new job.
     pub repeatable: bool,
-    /// The `table` with which that job was submitted, unless it is `shared`.
+    /// Whether that job is a finished member that needs nothing from a submission. Omitted if false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub table: Option<Arc<str>>,
-    /// Whether several tables have submitted that job. Omitted if false.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub shared: Option<bool>,
+    pub settled: Option<bool>,
     /// Why that job would be replaced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<ReplaceReason>,
@@ -170,8 +167,14 @@ pub struct ExistingJob {
     pub owned_running: u64,
     /// Whether the job has failed or was canceled.
     pub unsuccessful: bool,
-    /// The directory of the job's command. Null for another user's job.
-    pub directory: Option<String>,
+    /// The job's key.
+    pub key: Option<Box<str>>,
+    /// The running job that has submitted this job with its key.
+    pub sender: Option<JobId>,
+    /// Whether the job depends on one of its own groups.
+    pub awaits_own_group: bool,
+    /// Whether the job belongs to a run that the sender repeats.
+    pub of_earlier_run: bool,
     /// The job's parameters, if its row has changed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub params: Option<Box<RawValue>>,

@@ -104,12 +104,26 @@ pub(crate) struct DecodedBatch<S> {
     /// With `once`, one text per job that changes with what the job runs. A job replaces the newest job with its unique
     /// key unless that job has the same revision, and starts only after that job has stopped.
     revisions: Option<Vec<String>>,
-    /// A name for the table whose rows these jobs are. A plan reports it, so that a table corrects only its own rows.
-    table: Option<Arc<str>>,
+    /// With `revisions`, what people call each job.
+    keys: Option<Vec<KeyName>>,
+    /// With `keys`, the submitting directory. A job never replaces the job of another directory.
+    directory: Option<Arc<str>>,
+    /// Has no effect.
+    #[serde(rename = "table")]
+    _table: Option<Arc<str>>,
     /// The default for the jobs that have a unique key. With `skip_succeeded`, every job must have a key.
     on_conflict: Option<OnConflict>,
     /// The default for jobs that specify no environment.
     environment: Option<Environment>,
+}
+
+/// The key of a job, and the group to which the key belongs.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(inline))]
+struct KeyName {
+    name: Box<str>,
+    group: Arc<str>,
 }
 
 /// Only counts the jobs.
@@ -190,8 +204,8 @@ impl Submission {
         if let Some(revisions) = &batch.revisions {
             submission.set_revisions(revisions);
         }
-        if let Some(name) = &batch.table {
-            submission.set_table(name);
+        if let Some(keys) = batch.keys {
+            submission.set_keys(keys, batch.directory.as_ref());
         }
         if let Some(files) = &batch.files {
             submission.set_files(files);
@@ -260,12 +274,19 @@ impl Submission {
         }
     }
 
-    fn set_table(&mut self, name: &Arc<str>) {
-        if let Err(refusal) = limits::check_name("table", name) {
-            return self.jobs.fill(Err(refusal));
+    fn set_keys(&mut self, keys: Vec<KeyName>, directory: Option<&Arc<str>>) {
+        if keys.len() != self.jobs.len() {
+            return self.jobs.fill(Err(Refusal::invalid("keys", "expected one key per job")));
         }
-        for spec in self.jobs.iter_mut().flatten() {
-            Arc::make_mut(spec).table = Some(job::SourceTable::Only(name.clone()));
+
+        for (job, KeyName { name, group }) in self.jobs.iter_mut().zip(keys) {
+            let Ok(spec) = job else { continue };
+            if spec.revision.is_some() && spec.groups.contains(&group) {
+                let key = job::KeyLabel { name, group, directory: directory.cloned(), sender: None };
+                Arc::make_mut(spec).key = Some(Arc::new(key));
+            } else {
+                *job = Err(Refusal::invalid("keys", "expected `revisions`, and one of the job's groups"));
+            }
         }
     }
 

@@ -107,6 +107,7 @@ pub struct Selection {
     /// The worker that holds the jobs.
     worker: Option<String>,
     unique: Option<String>,
+    key: Option<String>,
     /// Words in what the submitter attached, or in the error line.
     words: Option<String>,
     /// Words or a filter expression.

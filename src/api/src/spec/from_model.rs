@@ -90,6 +90,7 @@ impl Patch {
         new.slot = old.slot;
         new.schedule.clone_from(&old.schedule);
         new.table.clone_from(&old.table);
+        new.key.clone_from(&old.key);
         new.revision = edited_revision(old, &new);
 
         // An unchanged time is copied, because a newer version may read the stored form differently.

@@ -124,6 +124,7 @@ impl Spec {
             revision: None,
             table: None,
             token: None,
+            key: None,
             schedule: None,
         })
     }

@@ -9,6 +9,7 @@ pub fn add_settings(details: &mut Details, job: &Value, is_omitted: impl Fn(&str
     add_fields(details, job, |name, value| {
         let is_implied = match name {
             "priority" => *value == 0,
+            "unique" => job["key"].is_string(),
             "effective_needs" => humanize::capacity(value) == humanize::capacity(&job["needs"]),
             _ => is_default(name, value),
         };

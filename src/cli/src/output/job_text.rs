@@ -22,7 +22,7 @@ pub fn indexed_name(job: &JobRecord, width: usize) -> Option<String> {
     Some(truncate_to_width(&name, width.saturating_sub(index.width())) + &index)
 }
 
-/// Returns `job 17`, or `job 17 (sweep[30] lr=0.1)` for a job with an index or parameters.
+/// Returns `job 17`, or `job 17 (sweep[30] lr=0.1)` for a job with an index, a key or parameters.
 pub fn subject(job: &JobRecord) -> String {
     format!("job {}{}", job.id, qualifier(job))
 }
@@ -30,7 +30,8 @@ pub fn subject(job: &JobRecord) -> String {
 /// Returns the part of [`subject`] that follows the ID.
 pub fn qualifier(job: &JobRecord) -> String {
     let params = params(job).map(|params| truncate_to_width(&sanitize_line(&params), INLINE_WIDTH_MAX));
-    let parts: Vec<String> = indexed_name(job, INLINE_WIDTH_MAX).into_iter().chain(params).collect();
+    let key = || Some(truncate_to_width(&sanitize_line(job.key.as_ref()?), INLINE_WIDTH_MAX));
+    let parts: Vec<String> = indexed_name(job, INLINE_WIDTH_MAX).or_else(key).into_iter().chain(params).collect();
     if parts.is_empty() { String::new() } else { format!(" ({})", parts.join(" ")) }
 }
 

@@ -4,10 +4,10 @@
 //! regular file can be reread from the position at which it was passed in.
 
 use std::{
-    fs::{self, File},
+    fs::File,
     io::{self, BufRead, BufReader, Seek, SeekFrom},
     os::fd::AsFd,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use encoding_rs_io::DecodeReaderBytesBuilder;
@@ -30,7 +30,6 @@ pub struct InputFile {
     file: File,
     /// The position at which the input begins. `None` for a stream.
     start: Option<u64>,
-    real_path: Option<PathBuf>,
 }
 
 impl InputFile {
@@ -47,15 +46,7 @@ impl InputFile {
             return Err(CliError::usage(format!("cannot read {name}: it is a directory; specify a file")));
         }
         let start = if kind.is_file() { file.stream_position().ok() } else { None };
-
-        let link: &Path = if is_stdin { Path::new("/dev/stdin") } else { path };
-        let real_path = fs::canonicalize(link).ok().filter(|_| kind.is_file());
-        Ok(Self { name, file, start, real_path })
-    }
-
-    /// The path without links. A stream has none.
-    pub fn real_path(&self) -> Option<&Path> {
-        self.real_path.as_deref()
+        Ok(Self { name, file, start })
     }
 
     /// The name for messages.
@@ -154,7 +145,10 @@ pub fn read_text(path: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::{Read, Write};
+    use std::{
+        fs,
+        io::{Read, Write},
+    };
 
     use super::*;
 

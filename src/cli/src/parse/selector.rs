@@ -30,6 +30,9 @@ pub struct SelectorArgs {
     /// Select jobs with this name
     #[arg(help_heading = HELP_HEADING, long, short)]
     pub name: Option<String>,
+    /// Select jobs by the key from `raftq submit --key`. A row's key is its values, such as `small,0.1`
+    #[arg(help_heading = HELP_HEADING, long, value_name = "KEY", value_parser = parse_text)]
+    pub key: Option<String>,
     /// Select the jobs of an array or a sweep by index, such as `1-5,7`
     #[arg(help_heading = HELP_HEADING, long, value_name = "INDEXES", value_parser = parse_indexes)]
     pub index: Option<String>,
@@ -106,10 +109,10 @@ macro_rules! text_properties {
     ($($flag:ident => $parameter:ident,)*) => {
         impl SelectorArgs {
             /// The flags that select jobs by their properties.
-            pub const PROPERTIES: [&str; 12] = ["state", $(stringify!($flag),)* "since", "until"];
+            pub const PROPERTIES: [&str; 13] = ["state", $(stringify!($flag),)* "since", "until"];
 
             /// Returns the values in the order of [`Self::PROPERTIES`].
-            fn property_values(&self) -> [Option<String>; 12] {
+            fn property_values(&self) -> [Option<String>; 13] {
                 // Without `..`, the compiler rejects a new field that is neither in the list nor handled here.
                 let Self { $($flag,)* since, until, state: _, status: _, ids: _, archived: _, period: _, members: _ } = self;
                 let [since, until] = [*since, *until].map(|time| time.map(|at| at.to_string()));
@@ -127,6 +130,7 @@ text_properties! {
     queue => queue,
     group => group,
     name => name,
+    key => key,
     index => index,
     tenant => tenant,
     search => words,

@@ -85,7 +85,20 @@ pub async fn select_in_cluster(
     purpose: SelectPurpose,
 ) -> Result<Vec<u64>, CliError> {
     let JobListQuery {
-        state, status, queue, group, name, tenant, index, worker, unique, words, filter, archived, ..
+        state,
+        status,
+        queue,
+        group,
+        name,
+        tenant,
+        index,
+        worker,
+        unique,
+        key,
+        words,
+        filter,
+        archived,
+        ..
     } = selection.properties();
     let mut query = SelectQuery {
         purpose,
@@ -98,6 +111,7 @@ pub async fn select_in_cluster(
         index,
         worker,
         unique,
+        key,
         words,
         filter,
         archived,

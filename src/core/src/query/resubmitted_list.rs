@@ -98,6 +98,7 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     spec.parent = old.parent;
     spec.schedule.clone_from(&old.schedule);
     spec.table.clone_from(&old.table);
+    spec.key.clone_from(&old.key);
     Some(spec)
 }
 

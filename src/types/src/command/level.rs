@@ -24,6 +24,11 @@ impl Command {
             | Self::Anonymous(command) => command.newest_feature(),
             Self::Schedule(ScheduleChange::Advance(step)) if step.missed.is_some() => Some("recording missed runs"),
             Self::SubmitAgain { jobs, .. } if jobs.iter().flatten().any(|spec| spec.files.is_some()) => Some("files"),
+            Self::Submit { jobs, .. } | Self::SubmitAgain { jobs, .. }
+                if jobs.iter().flatten().any(|spec| spec.key.is_some()) =>
+            {
+                Some("keys")
+            }
             _ => None,
         }
     }

@@ -231,6 +231,10 @@ pub enum StateCause {
     },
     /// An earlier job of the request has the unique key, with another tenant or kind.
     KeyOfOtherLine,
+    /// Job `id` has the key, and was submitted from another directory.
+    KeyOfOtherDirectory {
+        id: JobId,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.

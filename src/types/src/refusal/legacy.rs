@@ -134,6 +134,7 @@ texts!(StateCause {
     KeyOfOtherKind { id } => "job {id} of another kind has this unique key",
     KeyOfOtherUser { id } => "job {id} of another user has this unique key",
     KeyOfFailedJob { id } => "job {id} has this unique key and has failed",
+    KeyOfOtherDirectory { id } => "job {id} of another directory has this key",
     KeyOfOtherLine => "an earlier job of the request has this unique key",
     ScheduleNameTaken => "another schedule has this name",
     PoolNameTaken { name } => "{name} is the pool of a member; give the worker another name",

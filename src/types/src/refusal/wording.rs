@@ -227,6 +227,9 @@ fn describe_state(cause: &StateCause) -> String {
             key_is_held(*id, "may do other work for another user", "choose another key")
         }
         StateCause::KeyOfFailedJob { id } => key_is_held(*id, "has failed", FAILED_KEY_HINT),
+        StateCause::KeyOfOtherDirectory { id } => {
+            key_is_held(*id, "was submitted from another directory", "use another group, or add --new-batch")
+        }
         StateCause::KeyOfOtherLine => KEY_OF_OTHER_LINE.to_owned(),
         StateCause::OwnKeyTaken { id } => format!(
             "cannot retry the job: its unique key now belongs to job {id}; cancel that job or wait for it to finish"

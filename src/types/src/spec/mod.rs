@@ -349,13 +349,27 @@ pub struct Spec {
     pub revision: Option<u64>,
     /// `None` unless the submitter of a keyed job has examined its files. Requires feature level 16.
     pub files: Option<Arc<TrackedFiles>>,
-    /// `None` if the job is not a row without a key, or if its table has no name. Requires feature level 15.
+    /// Only stored jobs and old log entries have a table. Requires feature level 15.
     pub table: Option<SourceTable>,
     /// The token that submitted the job or its ancestor, and that limits its credential. Requires feature level 16.
     pub token: Option<TokenId>,
+    /// What the unique key of a keyed row stands for. Requires feature level 16.
+    pub key: Option<Arc<KeyLabel>>,
 }
 
-/// The table that has submitted a row. Only that table may correct the row.
+/// Says what a user calls a keyed row, and whose work it is (docs/reference/tables.md, Keys).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyLabel {
+    pub name: Box<str>,
+    /// The group to which the key belongs.
+    pub group: Arc<str>,
+    /// The submitting directory, if it is known.
+    pub directory: Option<Arc<str>>,
+    /// The running job that has submitted the row.
+    pub sender: Option<JobId>,
+}
+
+/// The table that has submitted a row without a key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SourceTable {
     Only(Arc<str>),
@@ -367,13 +381,18 @@ extended_layout!(Spec {
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
     (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
-    revision, table, token, files
+    revision, table, token, files, key
 });
 
 impl Spec {
     /// Returns the dependency targets of all ops.
     pub fn awaited(&self) -> impl Iterator<Item = &JobRef> {
         self.ops.iter().flat_map(|op| &op.depends).map(|depends| &depends.on)
+    }
+
+    /// Returns the directory to which the job's keyed work belongs.
+    pub fn key_directory(&self) -> Option<&Arc<str>> {
+        self.key.as_ref()?.directory.as_ref()
     }
 
     /// Returns when the job was meant to start. Retries and waiting in the queue do not change this time, and
@@ -425,6 +444,7 @@ impl Spec {
             revision: None,
             table: None,
             token: None,
+            key: None,
         }
     }
 }

@@ -82,6 +82,8 @@ impl Spec {
     fn check_texts(&self) -> Result<(), Refusal> {
         check_text("meta", self.meta.as_ref().map(|meta| &*meta.0), limits::META_BYTES_MAX)?;
         check_text("params", self.params.as_ref().map(|params| &*params.0), limits::META_BYTES_MAX)?;
+        check_text("keys", self.key.as_ref().map(|key| &*key.name), limits::META_BYTES_MAX)?;
+        check_text("directory", self.key_directory().map(|path| &**path), limits::TEXT_BYTES_MAX)?;
         check_text("comment", self.comment.as_deref(), limits::TEXT_BYTES_MAX)?;
         check_count("reasons", self.reasons.len(), limits::REASONS_KEPT as usize)?;
         for reason in &self.reasons {

@@ -295,4 +295,8 @@ fields!(getters use doc, job, spec; {
     #[schemars(with = "JobId", transform = schema::selectable_marker)]
     latest_continuation: Option<JobId> = LatestContinuation, display [Derived, Dedicated, OmitNull],
         from Job => doc.parts.latest_continuation;
+    /// The key that `raftq submit --key` has given the job. Also accompanies `name`. Omitted if unset.
+    #[schemars(with = "String", transform = schema::selectable_marker)]
+    key: Option<String> = Key, display [OmitNull],
+        from Spec => &spec?.key.as_ref()?.name;
 });

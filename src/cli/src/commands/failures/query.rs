@@ -46,6 +46,7 @@ pub fn for_selection(selection: &SelectorArgs) -> FailuresQuery {
         (!statuses.is_empty()).then(|| format!("status in ({statuses})")),
         query.state.map(|states| format!("state in ({states})")),
         query.worker.map(|worker| format!("worker = {}", quote(&worker))),
+        query.key.map(|key| format!("key = {}", quote(&key))),
         query.unique.map(|key| format!("unique = {}", quote(&key))),
     ];
     let mut conditions = conditions.into_iter().flatten().peekable();

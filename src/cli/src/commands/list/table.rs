@@ -212,7 +212,8 @@ fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
 fn name(job: &JobRecord, width: usize) -> Option<String> {
     let function = job.title.as_deref().and_then(|title| title.split_once('(')).map(|(function, _)| function);
     let is_repeated = |name: &String| function.is_some_and(|function| !function.is_empty() && name.ends_with(function));
-    job_text::indexed_name(job, width).or_else(|| job.name.clone().filter(|name| !is_repeated(name)))
+    let name = job.name.clone().filter(|name| !is_repeated(name));
+    job_text::indexed_name(job, width).or(name).or_else(|| job.key.clone())
 }
 
 /// Returns why a job failed or waits, or where it runs.

@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key, text_digest};
+use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
 use raftq_client::ClientError;
 use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
@@ -15,16 +15,12 @@ use serde_json::{Value, json};
 use super::{
     WaitMode,
     batch_deps::DependencyResolver,
-    failed_batch::warn_if_joined,
     files::FilePlan,
-    groups::SubmittedGroups,
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
-    keyed::{KeyArgs, KeyedList, KeyedPlan, Purpose},
+    keyed::{KeyArgs, KeyedList, KeyedPlan, Labels, Purpose},
     list_plan::ListPlan,
-    repair::{self, GROUPS_REPAIRED_MAX},
     spec_stream::SyntaxError,
-    table::TablePlan,
 };
 use crate::{
     context::CliContext,
@@ -62,7 +58,6 @@ pub struct PreparedList {
     /// See [`validate`].
     job_count: Option<u64>,
     pub keyed: Option<KeyedPlan>,
-    pub table: Option<TablePlan>,
 }
 
 /// The result of the lines so far.
@@ -111,11 +106,10 @@ pub async fn prepare(
             prepared.job_count = validate(context, options)?;
         }
         prepared.keyed = Some(plan);
-    } else if let JobList::Table { input, jobs } = &mut options.jobs
+    } else if let JobList::Table { jobs, .. } = &mut options.jobs
         && options.conflict.once
     {
-        jobs.source = input.real_path().map(|path| text_digest(&path.to_string_lossy()));
-        prepared.table = Some(Box::pin(TablePlan::read(context, jobs, options.new_batch, purpose)).await?);
+        Box::pin(jobs.find_earlier_jobs(context)).await?;
     }
     Ok(prepared)
 }
@@ -124,13 +118,12 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let mut prepared = prepare(context, &mut options, Purpose::Submission).await?;
     let mut batches = BatchReader::open(&options)?;
     if let Some(plan) = &mut prepared.keyed {
-        if !Box::pin(plan.begin(context)).await? {
-            return Ok(ExitKind::Failed);
-        }
+        Box::pin(plan.begin(context)).await?;
         batches.keys = options.jobs.sent_positions(plan.rows.len()).map(|position| plan.key_of(position)).collect();
         batches.files = options.jobs.sent_positions(plan.rows.len()).filter_map(|at| plan.files().record(at)).collect();
+        batches.labels = plan.labels.select(options.jobs.sent_positions(plan.rows.len()));
         batches.request_starts = plan.request_starts();
-    } else if options.conflict.once && prepared.table.is_none() {
+    } else if options.conflict.once {
         batches.plan = Some(ListPlan::new(Some(&options.jobs), Purpose::Submission));
     }
 
@@ -140,7 +133,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
 
     while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         if options.new_batch {
-            let starting = start_new_batches(context, &batches.groups.joined, &mut started);
+            let starting = start_new_batches(context, &batches.groups, &mut started);
             starting.await.map_err(|failure| tally.add_progress(failure, None))?;
         }
         let lines = &batch.lines;
@@ -158,7 +151,6 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         batches.links.record_results(&mut answer.results);
 
         let actions = prepared.keyed.as_mut().map(|plan| &mut plan.actions);
-        let actions = actions.or(prepared.table.as_mut().map(|plan| &mut plan.actions));
         let (result_lines, results) = match actions.or(batches.plan.as_mut().map(|plan| &mut plan.actions)) {
             Some(actions) => actions.record(answer.results, |position| options.jobs.finished_job(position)),
             None => (lines.clone(), answer.results),
@@ -173,23 +165,20 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     }
     tally.report(context, &options)?;
     if let Some(plan) = &batches.plan {
-        plan.report(context, options.jobs.position_name()).await;
+        plan.report(context, &options.jobs);
     }
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.references.warn(context, *first).await;
     }
 
-    if batches.once {
-        repair_batches(context, &options, &batches.groups, prepared, &tally).await.map_err(
-            |failure| match failure {
-                // Submitting again helps only if a request has failed.
-                CliError::Rejected(_) => failure.with_progress("the jobs were submitted"),
-                _ => failure.with_progress("the jobs were submitted; submit the list again"),
-            },
-        )?;
-    }
-    if let Some((first, _)) = tally.created.filter(|_| !batches.once && tally.existed == 0) {
-        warn_if_joined(context, &batches.groups, first, tally.ids.len() as u64).await;
+    // A rejected line has no job, so the job that it should have replaced must stay.
+    if let Some(plan) = prepared.keyed.as_mut().filter(|_| tally.refused == 0) {
+        plan.finish(context, &tally.ids).await.map_err(|failure| match failure {
+            // Submitting again helps only if a request has failed.
+            CliError::Rejected(_) => failure.with_progress("the jobs were submitted"),
+            _ => failure.with_progress("the jobs were submitted; submit the list again"),
+        })?;
+        plan.report(context, options.jobs.table());
     }
 
     let exit = match options.waiting {
@@ -200,34 +189,6 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         _ => return Ok(tally.exit()),
     };
     Ok(if tally.refused > 0 { ExitKind::Failed } else { exit })
-}
-
-/// Removes the members that the submitted jobs have made obsolete, and prints the summary of a table or a keyed list.
-async fn repair_batches(
-    context: &CliContext,
-    options: &BulkOptions,
-    groups: &SubmittedGroups,
-    prepared: PreparedList,
-    tally: &SubmitProgress,
-) -> Result<(), CliError> {
-    // A rejected line has no ID in the response, so its job would wrongly appear to be missing from the list.
-    if tally.refused > 0 {
-        return Ok(());
-    }
-
-    if let Some(mut plan) = prepared.keyed {
-        plan.finish(context, &tally.ids).await?;
-        plan.report(context, options.jobs.table());
-    } else if let Some((mut plan, jobs)) = prepared.table.zip(options.jobs.table()) {
-        plan.finish(context, &jobs.template.spec.groups, &tally.ids).await?;
-        plan.report(context);
-    } else if !options.jobs.is_sweep() && !tally.ids.is_empty() {
-        let first_new = tally.created.map_or(u64::MAX, |(first, _)| first);
-        for group in groups.joined.iter().take(GROUPS_REPAIRED_MAX) {
-            repair::repair_list(context, group, &tally.ids, first_new).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Starts a batch in each group that has none from this submission yet.
@@ -343,6 +304,7 @@ struct BatchReader<'p> {
     keys: Vec<(Arc<str>, String)>,
     /// The records of their files, as JSON.
     files: Vec<String>,
+    labels: Labels,
     /// The positions of the jobs that begin a request.
     request_starts: BTreeSet<usize>,
     /// The number of jobs in the batches so far.
@@ -350,7 +312,7 @@ struct BatchReader<'p> {
     plan: Option<ListPlan>,
     links: DependencyResolver,
     references: References,
-    groups: SubmittedGroups,
+    groups: BTreeSet<Arc<str>>,
     /// A job that did not fit into the last batch.
     deferred: Option<InputJob>,
     /// A reading error. It is reported once the jobs before it have been submitted.
@@ -369,12 +331,13 @@ impl<'p> BatchReader<'p> {
             once,
             keys: Vec::new(),
             files: Vec::new(),
+            labels: Labels::default(),
             request_starts: BTreeSet::new(),
             count: 0,
             plan: None,
             links: DependencyResolver::default(),
             references,
-            groups: SubmittedGroups::default(),
+            groups: BTreeSet::new(),
             deferred: None,
             failed: None,
         })
@@ -398,7 +361,7 @@ impl<'p> BatchReader<'p> {
             let text = match &job.parsed {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
-                    self.groups.add(spec);
+                    self.groups.extend(spec.groups.iter().cloned());
                     let mut linked = self.links.resolve(spec, lines.len());
 
                     self.options.conflict.apply(&mut linked);
@@ -450,11 +413,11 @@ impl<'p> BatchReader<'p> {
         let once = if self.once { r#""once":true,"# } else { "" };
         let revisions =
             if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };
-        let table = self.options.jobs.table().and_then(|jobs| jobs.source.as_ref());
-        let table = table.map(|name| format!(r#""table":"{name}","#)).unwrap_or_default();
+        let labels = self.labels.fields(self.count - lines.len()..self.count);
 
         let files = if files.is_empty() { files } else { format!(r#""files":[{files}],"#) };
-        let fields = format!(r#""atomic":{},{files}{once}{revisions}{table}{environment}"jobs":[{list}]"#, self.atomic);
+        let fields =
+            format!(r#""atomic":{},{files}{once}{revisions}{labels}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 

@@ -56,22 +56,16 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
         return Ok(ExitKind::Ok);
     }
 
-    let PreparedList { keyed, table, .. } = bulk::prepare(context, &mut options, Purpose::DryRun).await?;
+    let PreparedList { keyed, .. } = bulk::prepare(context, &mut options, Purpose::DryRun).await?;
     let list = &options.jobs;
     if let Some(plan) = keyed {
         print_jobs_that_run(context, list, &plan)?;
         plan.report(context, list.table());
-    } else if let Some(plan) = table {
-        print_list(context, list, |_, _| {})?;
-        plan.report(context);
     } else {
         let mut plan = ListPlan::new(Some(list), Purpose::DryRun);
         print_list(context, list, |line, spec| plan.add(line, spec))?;
         plan.compare(context, options.new_batch).await?;
-        plan.report(context, list.position_name()).await;
-        if !list.is_sweep() && !options.new_batch {
-            plan.print_repairs(context).await?;
-        }
+        plan.report(context, list);
     }
     Ok(ExitKind::Ok)
 }

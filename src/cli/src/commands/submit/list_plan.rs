@@ -1,13 +1,10 @@
-//! What a list with `--once`, but without a key, does with the existing jobs (docs/reference/tables.md, The plan).
+//! What a list with `--once`, but without a key, does with the existing jobs (docs/reference/jobs.md, Resubmitting with `--once`).
 
-use std::{
-    collections::{BTreeSet, HashSet},
-    sync::Arc,
-};
+use std::{collections::HashSet, sync::Arc};
 
 use raftq_api::{
-    Inherited, JobId, Spec,
-    endpoints::{PlanRequest, RowAction, RowPlan, RowVersion},
+    Inherited, Spec,
+    endpoints::{PlanRequest, RowAction, RowVersion},
     inherited, job_key, text_digest, whole_key,
 };
 use raftq_types::{job::Json, limits};
@@ -18,8 +15,6 @@ use super::{
     job_reader::JobList,
     keyed::Purpose,
     plan::{ANY_GROUP, Actions, compare, version_of},
-    repair::{self, GROUPS_REPAIRED_MAX},
-    reused_jobs::{ReusedJobs, Scope},
     session_keys::{self, SessionKeys, session_digest},
 };
 use crate::{context::CliContext, error::CliError};
@@ -28,11 +23,9 @@ use crate::{context::CliContext, error::CliError};
 pub struct ListPlan {
     pub actions: Actions,
     purpose: Purpose,
-    /// Each line's number and scope.
-    lines: Vec<(u64, Scope)>,
+    /// The numbers and versions of the lines that have not been compared.
+    numbers: Vec<u64>,
     versions: Vec<RowVersion>,
-    /// The plans of the lines that have been compared, and their keys.
-    rows: Vec<RowPlan>,
     /// The unique key and the tenant of each row.
     keys: HashSet<(Arc<str>, Option<Arc<str>>)>,
     /// The digest of the environment that all lines inherit.
@@ -83,69 +76,34 @@ impl ListPlan {
             version.groups.clone_from(&spec.groups);
             version.depends.extend(depends(spec).cloned());
         }
-        self.lines.push((number, Scope::of(spec)));
+        self.numbers.push(number);
         self.versions.push(version);
     }
 
     /// Compares the lines that were added since the last call. `new_batch` is the flag of that name.
     pub async fn compare(&mut self, context: &CliContext, new_batch: bool) -> Result<(), CliError> {
         let session_keys = session_keys::in_use(context, std::mem::take(&mut self.session_keys)).await?;
+        let mut versions = std::mem::take(&mut self.versions);
         let mut request = PlanRequest::default();
-        if new_batch {
-            request.changed_groups.extend(self.groups().into_iter().cloned());
-        }
-
-        let versions = &mut self.versions[self.rows.len()..];
-        for version in versions.iter_mut() {
+        for version in &mut versions {
             if let Some(key) = session_keys.get(&version.key) {
                 version.key = key.clone();
             }
+            request.changed_groups.extend(version.groups.iter().filter(|_| new_batch).cloned());
         }
+        request.changed_groups.sort_unstable();
+        request.changed_groups.dedup();
 
-        for row in compare(context, ANY_GROUP, versions, request).await?.rows {
-            let is_first = self.keys.insert((row.unique.clone(), self.versions[self.rows.len()].tenant.clone()));
-            self.actions.push(self.lines[self.rows.len()].0, if is_first { row.action } else { RowAction::Keep });
-            self.rows.push(row);
-        }
-        Ok(())
-    }
-
-    /// Prints the summary, and the reasons to doubt the list's results. `noun` is what the lines' numbers count.
-    pub async fn report(&self, context: &CliContext, noun: &str) {
-        context.output.note(&format!("jobs: {}", self.actions.summary(noun, None)));
-
-        let mut reused = ReusedJobs::default();
-        for (position, row) in self.rows.iter().enumerate() {
-            reused.listed_keys.insert(&row.unique);
-            let Some(JobId(id)) = row.id else { continue };
-            reused.listed_ids.insert(id);
-
-            if row.finished && !self.actions.runs(position) {
-                let oldest = reused.oldest.entry(self.lines[position].1.clone()).or_insert(id);
-                *oldest = id.min(*oldest);
-            }
-        }
-        Box::pin(reused.warn_if_doubtful(context)).await;
-    }
-
-    /// Names the failed jobs whose places the corrected lines of a dry run would take.
-    pub async fn print_repairs(&self, context: &CliContext) -> Result<(), CliError> {
-        let listed: HashSet<u64> = self.rows.iter().filter_map(|row| Some(row.id?.0)).collect();
-        let is_new =
-            |position: &usize| matches!(self.actions.of_lines[*position], Some(RowAction::Add | RowAction::Replace));
-
-        for group in self.groups().into_iter().take(GROUPS_REPAIRED_MAX) {
-            let members = (0..self.versions.len()).filter(|position| self.versions[*position].groups.contains(group));
-            let (new, old): (Vec<usize>, Vec<_>) = members.partition(is_new);
-            let Some(lacking) = repair::read_lacking(context, group, &listed).await? else { continue };
-            if lacking.check_correction(context, group, old.len(), new.len()) {
-                repair::note_replaced(context, group, &lacking.failed);
-            }
+        let rows = compare(context, ANY_GROUP, &versions, request).await?.rows;
+        for ((number, version), row) in self.numbers.drain(..).zip(versions).zip(rows) {
+            let is_first = self.keys.insert((row.unique, version.tenant));
+            self.actions.push(number, if is_first { row.action } else { RowAction::Keep });
         }
         Ok(())
     }
 
-    fn groups(&self) -> BTreeSet<&Arc<str>> {
-        self.versions.iter().flat_map(|version| &version.groups).collect()
+    pub fn report(&self, context: &CliContext, list: &JobList) {
+        let label = if list.table().is_some() { "rows" } else { "jobs" };
+        context.output.note(&format!("{label}: {}", self.actions.summary(list.position_name(), None)));
     }
 }

@@ -4,17 +4,13 @@ mod array;
 mod batch_deps;
 mod bulk;
 mod dry_run;
-mod failed_batch;
 mod files;
-mod groups;
 mod ignored_settings;
 mod job_reader;
 mod keyed;
 mod list_plan;
 mod no_worker_warning;
 mod plan;
-mod repair;
-mod reused_jobs;
 mod session_keys;
 mod spec_size;
 mod spec_stream;
@@ -30,7 +26,6 @@ use serde_json::json;
 
 use self::{
     array::ArrayIndexes,
-    groups::SubmittedGroups,
     ignored_settings::IgnoredSettings,
     job_reader::JobList,
     keyed::{KeyArgs, KeyedList, KeyedPlan, Purpose},
@@ -42,7 +37,7 @@ use crate::{
     job_output,
     parse::input::InputFile,
     requests::batches,
-    spec_args::{self, SpecTemplate, conflict_args::ConflictArgs, cwd::resolve_working_dir, warnings::References},
+    spec_args::{self, conflict_args::ConflictArgs, cwd::resolve_working_dir, warnings::References},
     waiting::{self, ctrl_c::PendingJobs},
 };
 
@@ -202,8 +197,6 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
 async fn run_single_job(context: &CliContext, args: spec_args::SpecArgs, options: SingleJobOptions) -> CliResult {
     let SingleJobOptions { keys, conflict, new_batch, dry_run, waiting, references, queue } = options;
     let mut spec = args.into_spec()?;
-    let mut groups = SubmittedGroups::default();
-    groups.add(&spec);
     conflict.apply(&mut spec);
 
     if new_batch && spec.groups.is_empty() {
@@ -222,10 +215,8 @@ async fn run_single_job(context: &CliContext, args: spec_args::SpecArgs, options
     if dry_run {
         return Box::pin(dry_run::print_job(context, spec, conflict, plan)).await;
     }
-    if let Some(plan) = &mut plan
-        && !Box::pin(plan.begin(context)).await?
-    {
-        return Ok(ExitKind::Failed);
+    if let Some(plan) = &mut plan {
+        Box::pin(plan.begin(context)).await?;
     }
     if new_batch {
         start_batches(context, &spec).await?;
@@ -241,9 +232,6 @@ async fn run_single_job(context: &CliContext, args: spec_args::SpecArgs, options
 
     if !existed {
         references.warn(context, id).await;
-        if !keys.is_keyed() {
-            failed_batch::warn_if_joined(context, &groups, id, 1).await;
-        }
         no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
     }
     await_job(context, id, waiting).await
@@ -325,8 +313,9 @@ async fn submit_keyed_job(context: &CliContext, mut spec: Spec, mut plan: KeyedP
 
     let spec = serde_json::to_string(&spec).expect("specs encode");
     let files = plan.files().record(0).map(|record| format!(r#""files":[{record}],"#)).unwrap_or_default();
-    let response =
-        bulk::send(context, &format!(r#"{files}"once":true,"revisions":["{revision}"],"jobs":[{spec}]"#)).await?;
+    let labels = plan.labels.fields([0].into_iter());
+    let fields = format!(r#"{files}"once":true,"revisions":["{revision}"],{labels}"jobs":[{spec}]"#);
+    let response = bulk::send(context, &fields).await?;
     let mut ignored = IgnoredSettings::default();
     ignored.add_warnings(&response);
 

@@ -1,4 +1,4 @@
-//! Asks the cluster what a submission would do with each line, and summarizes it (docs/reference/tables.md, The plan).
+//! Asks the cluster what a submission would do with each line, and summarizes it (docs/reference/tables.md, Keys).
 //!
 //! The cluster decides again when it applies each line, so the summary of a submission comes from its results.
 
@@ -11,7 +11,6 @@ use raftq_types::{
     batch::{BatchNames, resolve_position},
 };
 
-use super::repair::list_ids;
 use crate::{
     context::{CliContext, running_job},
     error::CliError,
@@ -22,6 +21,8 @@ pub const ANY_GROUP: &str = "list";
 pub const ROWS_PER_REQUEST: usize = 1000;
 /// Stands for an input that gets a new job. No job has this ID, so it differs from every earlier input.
 pub const NEW_JOB: JobId = JobId(0);
+/// The number of IDs that a message lists.
+const IDS_LISTED_MAX: usize = 10;
 
 /// What happens to each line: first as planned, and then as the results show.
 #[derive(Default)]
@@ -91,6 +92,11 @@ impl Actions {
         }
         parts.join(", ")
     }
+}
+
+pub fn list_ids(ids: &[impl ToString]) -> String {
+    let listed: Vec<String> = ids.iter().take(IDS_LISTED_MAX).map(ToString::to_string).collect();
+    listed.join(", ") + if ids.len() > IDS_LISTED_MAX { " and more" } else { "" }
 }
 
 /// Returns a text such as ` (lines 3, 7)`, or nothing without a noun.

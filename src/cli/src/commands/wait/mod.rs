@@ -30,7 +30,10 @@ pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
     let ids = resolve_selector::resolve_for(context, selection, SelectPurpose::StrictWait).await?;
 
     // The cluster selects the newest job of a name or key even if it has finished, so there has never been one.
-    if ids.is_empty() && (selection.unique.is_some() || selection.name.is_some()) && has_default_states(selection) {
+    if ids.is_empty()
+        && (selection.unique.is_some() || selection.key.is_some() || selection.name.is_some())
+        && has_default_states(selection)
+    {
         return Err(lookup::not_found("no job matches the selection; check the name or the key".to_owned()));
     }
     wait_for_selected(context, &ids).await

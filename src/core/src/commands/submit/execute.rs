@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     applied::{SubmitOutcome, Submitted},
     ids::JobId,
-    job::{Dependency, JobRef, OnConflict, Origin, SourceTable, Spec, Status},
+    job::{Dependency, JobRef, OnConflict, Origin, Spec, Status},
     limits,
     refusal::Refusal,
 };
@@ -17,6 +17,7 @@ use crate::{
         revision::Predecessors,
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files},
+    migrate::replay::source_tables,
     rows::{FinishedPlace, GroupEntry, SubmittedSpec, keys},
 };
 
@@ -155,7 +156,12 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
     if !context.state.rules().batches || context.can_change(id) {
         files::update_record(context, id, spec);
         extend_groups(context, spec, id);
-        record_shared_row(context, spec, id);
+        if let Some(adopted) = with_key_of(context, spec, id).or_else(|| source_tables::shared_row(context, spec, id)) {
+            // As in `extend_groups`, the job now needs a row of its own.
+            let spec_bytes = adopted.spec.bytes();
+            context.put_spec(id, adopted.spec, adopted.submitted_at);
+            set_spec_size(context, id, spec_bytes);
+        }
     }
     context.share_job(id, spec);
     context.adopt_descendant(id, spec);
@@ -166,21 +172,17 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
     context.reopen_batches(spec, spec.origin);
 }
 
-/// Keeps a table from correcting a row that a second table has also submitted, such as a control sample.
-fn record_shared_row(context: &mut ApplyContext, duplicate: &Spec, id: JobId) {
-    if !context.state.rules().source_tables || duplicate.params.is_none() {
-        return;
+/// Returns the spec of job `id` with the duplicate's key and directory, if the job has not recorded its own.
+fn with_key_of(context: &ApplyContext, duplicate: &Spec, id: JobId) -> Option<SubmittedSpec> {
+    let key = duplicate.key.as_ref()?;
+    let mut stored = context.read(keys::Spec(id))?;
+    let is_complete = stored.spec.key.as_ref().is_some_and(|own| own.directory.is_some() || key.directory.is_none());
+    if is_complete {
+        return None;
     }
 
-    let SubmittedSpec { mut spec, submitted_at } = context.read(keys::Spec(id)).expect("each job has a spec");
-    if matches!(spec.table, Some(SourceTable::Only(_))) && spec.table != duplicate.table {
-        Arc::make_mut(&mut spec).table = Some(SourceTable::Several);
-
-        // As in `extend_groups`, the job now needs a row of its own.
-        let spec_bytes = spec.bytes();
-        context.put_spec(id, spec, submitted_at);
-        set_spec_size(context, id, spec_bytes);
-    }
+    Arc::make_mut(&mut stored.spec).key = Some(key.clone());
+    Some(stored)
 }
 
 /// Adds the duplicate's groups to the job's spec, if they fit the size limits.

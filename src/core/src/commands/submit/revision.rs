@@ -7,7 +7,7 @@ use raftq_types::{
     command::BatchItem,
     ids::JobId,
     job::{Dependency, FinalStatuses, Job, Origin, Spec},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use super::{files, other_work};
@@ -91,6 +91,14 @@ impl Predecessors {
             if applies_to(spec) {
                 other_work::check_tenant(context, *id, Some(spec))?;
             }
+        }
+
+        // A plan gives each directory its own keys, but two projects can plan before either has a job.
+        if let Some(own) = spec.key_directory().filter(|_| applies_to(spec))
+            && let Some(&id) = self.0.iter().max()
+            && context.spec(id).is_some_and(|old| old.key_directory().is_some_and(|other| other != own))
+        {
+            return Err(StateCause::KeyOfOtherDirectory { id }.into());
         }
         Ok(())
     }

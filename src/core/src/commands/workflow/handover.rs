@@ -221,6 +221,7 @@ fn pass_on_identity(context: &mut ApplyContext, id: JobId, successor: JobId) {
     spec.schedule.clone_from(&own.schedule);
     spec.slot = own.slot;
     spec.table.clone_from(&own.table);
+    spec.key.clone_from(&own.key);
     context.put_spec(successor, stored.spec, stored.submitted_at);
 }
 

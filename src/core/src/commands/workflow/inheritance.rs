@@ -69,6 +69,7 @@ pub fn continue_spec(old: &Spec, new: Spec, stated: &BTreeSet<StatedOption>) -> 
         files: new.files,
         revision: new.revision,
         table: new.table,
+        key: new.key,
     }
 }
 

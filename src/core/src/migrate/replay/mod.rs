@@ -15,5 +15,6 @@ pub mod rejections;
 pub mod reservation;
 pub mod retention;
 pub mod settle;
+pub mod source_tables;
 pub mod start_failure;
 pub mod starvation;

@@ -66,6 +66,8 @@ fn full_spec() -> Arc<Spec> {
         spec.forced_user = Some("etl".into());
         spec.revision = Some(7);
         spec.table = Some(raftq_types::job::SourceTable::Only("t.csv".into()));
+        let (name, group, directory) = ("a".into(), "g".into(), Some("/srv".into()));
+        spec.key = Some(Arc::new(raftq_types::job::KeyLabel { name, group, directory, sender: Some(JobId(1)) }));
         let payloads = [Payload::Text("text".into()), Payload::Binary(vec![1].into())];
         spec.ops.extend(payloads.map(|payload| OpSpec::new("x", payload)));
     })

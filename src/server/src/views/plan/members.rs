@@ -3,10 +3,7 @@
 use raftq_api::endpoints::{ExistingJob, KeyKind, PlanRequest};
 use raftq_core::{
     query::{lineage, revisions},
-    rows::{
-        RowReader,
-        batches::{Lineage, read_memberships},
-    },
+    rows::{RowReader, batches::read_memberships},
 };
 use raftq_types::{
     ids::JobId,
@@ -36,13 +33,12 @@ impl Planner<'_> {
 
         let pinned = read::query_and_pin(self.view, |_| ()).rows;
         let ids = of_slot.as_ref().unwrap_or(&self.table.listed).candidates_after(&*pinned, after, CANDIDATES_PER_PAGE);
-        let scope = self.prune_scope(&*pinned, &self.table.lineage, kind);
 
         let members = self.describe_each(&ids, |rows, job, spec| {
             // A child leaves with its parent. A continuation has a parent too.
             let is_child = spec.parent.is_some() && spec.revision.is_none() && job.chain().is_none();
             !is_child
-                && self.is_in_scope(rows, job, scope, kind)
+                && self.is_in_scope(rows, job)
                 && KeyKind::of_member(spec.unique.as_deref(), spec.params.is_some()) == Some(kind)
                 && (read_memberships(rows, job.id).iter().any(|place| Some(place.batch) == batch && is_member(place))
                     || (of_slot.is_some() && self.is_row_of_earlier_run(rows, job, spec)))
@@ -66,25 +62,14 @@ impl Planner<'_> {
         self.describe_each(&ids, |_, job, spec| self.is_own(spec) && job.status() != Status::Canceling)
     }
 
-    /// Returns the key of the owner to whose jobs `--prune` is confined.
-    ///
-    /// A table stands for all rows of its group, whoever has submitted them. The exception is a table that one of those
-    /// rows submits, because it would remove its own submitter.
-    fn prune_scope<'a>(&self, rows: &dyn RowReader, lineage: &'a Lineage, kind: KeyKind) -> Option<&'a str> {
-        let owner = lineage.owner.as_ref()?;
-        let is_confined = kind != KeyKind::Table
-            || read::stored_spec(rows, owner.job)
-                .is_some_and(|spec| spec.params.is_some() && spec.groups.contains(&self.group));
-        is_confined.then_some(&owner.key)
-    }
-
-    fn is_in_scope(&self, rows: &dyn RowReader, job: &Job, scope: Option<&str>, kind: KeyKind) -> bool {
+    /// Returns whether the job has the same keyed owner as the submission.
+    fn is_in_scope(&self, rows: &dyn RowReader, job: &Job) -> bool {
+        let owner = self.table.lineage.owner_key();
         let lineage = lineage::read(rows, job.first_of_chain());
         match lineage.sharing {
             // Other submitters rely on a shared job.
-            Some(_) if scope.is_some() => false,
-            Some(sharing) if sharing.is_direct => true,
-            _ => self.prune_scope(rows, &lineage, kind) == scope,
+            Some(sharing) => owner.is_none() && sharing.is_direct,
+            None => lineage.owner_key() == owner,
         }
     }
 

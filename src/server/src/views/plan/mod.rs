@@ -1,9 +1,10 @@
 //! Compares the rows of a table, the lines of a list or a single job with the existing jobs (docs/reference/tables.md).
 //!
 //! This module derives each row's unique key, and compares the row with its job by the rules of
-//! [`raftq_core::query::revisions`]. `inputs` then adds the jobs that run again because of their inputs, and `members`
-//! lists the jobs that a submission could remove.
+//! [`raftq_core::query::revisions`]. `inputs` then adds the jobs that run again because of their inputs, `members`
+//! lists the jobs that a submission could remove, and `directories` keeps projects apart.
 
+mod directories;
 mod files;
 mod inputs;
 mod members;
@@ -11,7 +12,7 @@ mod members;
 use std::{cell::Cell, sync::Arc};
 
 use raftq_api::{
-    Inherited, JobParts, command_directory,
+    Inherited, JobParts,
     endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, ReplaceReason, RowAction, RowPlan, RowVersion},
     raw_value, revision_digest, text_digest,
 };
@@ -33,7 +34,7 @@ use raftq_raft::StateView;
 use raftq_types::{
     feature_level::Rules,
     ids::JobId,
-    job::{Dependency, Job, JobState, SourceTable, Spec, Status},
+    job::{Dependency, Job, Spec, Status, dependency::group_dependencies},
     spec::derived_key::is_derived,
 };
 
@@ -95,6 +96,9 @@ impl<'a> Planner<'a> {
         let mut rows = Vec::with_capacity(request.rows.len());
         for chunk in request.rows.chunks_mut(ROWS_PER_LOCK) {
             self.separate_tenants(chunk);
+            if let Some(directory) = &request.directory {
+                self.separate_directories(chunk, kind, directory);
+            }
             let holder = |state: &State, key: &str| state.job(state.job_with_unique_key(key)?).cloned();
             let live = read::query_and_pin(self.view, |state| {
                 chunk.iter().map(|version| holder(state, &version.key)).collect::<Vec<_>>()
@@ -111,17 +115,16 @@ impl<'a> Planner<'a> {
             members: self.table.members,
             deleted: batch.map_or(0, |batch| batch.deleted),
             reset: batch.is_some_and(|batch| batch.is_reset),
-            has_owners: self.table.has_owners.then_some(true),
+            records_keys: self.rules.keys_have_directories.then_some(true),
             // A keyed job might list only its own rows, whose indexes therefore cannot start over.
             in_run: (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true),
             ..PlanResponse::default()
         };
 
-        if let Some(run) = &self.table.other_run {
-            let summary = self.view.step(|state, rows| state.schedule_run(rows, run.job));
-            response.other_schedule = Some(run.schedule.clone());
-            response.run_at = summary.as_ref().map(|run| run.slot.unwrap_or(run.submitted_at).0);
-            response.run_has_succeeded = summary.is_some_and(|run| run.state == JobState::Succeeded).then_some(true);
+        let is_inquiry = request.rows.is_empty() && request.list_after.is_none() && request.dependents_of.is_empty();
+        if is_inquiry && request.files_of.is_empty() && self.rules.keys_have_directories {
+            response.directory = self.directory_of_batch();
+            response.inherited_directory = self.inherited_directory();
         }
 
         if let Some(after) = request.list_after {
@@ -227,11 +230,7 @@ impl<'a> Planner<'a> {
             repeatable: is_repeatable(job, LineIdentity::new(&version.key, version.revision.as_ref()), self.rules),
             ..RowPlan::default()
         };
-        match &spec.table {
-            Some(SourceTable::Only(name)) => plan.table = Some(name.clone()),
-            Some(SourceTable::Several) => plan.shared = Some(true),
-            None => {}
-        }
+        plan.settled = (finished && plan.member && self.is_settled(rows, job, &spec)).then_some(true);
 
         let has_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
         plan.reason = reason;
@@ -245,6 +244,15 @@ impl<'a> Planner<'a> {
         let is_pending = |deps: Box<[Dependency]>| deps.iter().any(Dependency::is_pending);
         let is_blocked = has_inputs && !finished && rows.read(keys::Dependencies(job.id)).is_some_and(is_pending);
         Some(ComparedRow { plan, has_inputs, is_blocked })
+    }
+
+    /// Returns false if submitting a finished member again would record its key, move it to a new batch, or keep it from
+    /// leaving with its owner.
+    fn is_settled(&self, rows: &dyn RowReader, job: &Job, spec: &Spec) -> bool {
+        let lineage = lineage::read(rows, job.first_of_chain());
+        (spec.key_directory().is_some() || !self.rules.keys_have_directories)
+            && lineage.sharing.map_or(lineage.owner.is_none(), |sharing| sharing.is_direct)
+            && self.table.batch.as_ref().is_some_and(|batch| !batch.is_reset)
     }
 
     fn is_outdated(&self, rows: &dyn RowReader, job: &Job) -> bool {
@@ -279,7 +287,11 @@ impl<'a> Planner<'a> {
         existing.groups = spec.groups.iter().cloned().collect();
         existing.running = job.lease().is_some();
         existing.unsuccessful = job.has_failed() || job.status() == Status::Canceled;
-        existing.directory = command_directory(spec).filter(|_| self.is_own(spec));
+        existing.key = spec.key.as_ref().map(|key| key.name.clone());
+        existing.sender = spec.key.as_ref().and_then(|key| key.sender);
+        existing.awaits_own_group = group_dependencies(spec).any(|(_, group)| spec.groups.contains(&group));
+        existing.of_earlier_run = self.table.lineage.slot.is_some()
+            && lineage::read(rows, job.first_of_chain()).is_repeated_by(&self.table.lineage);
         if job.had_leases() && self.is_own(spec) {
             (existing.owned, existing.owned_running) = self.count_owned_jobs(rows, job);
         }

@@ -6,12 +6,11 @@ use std::{
 };
 
 use raftq_api::{
-    Spec, command_directory,
+    JobId, JobRef, Spec,
     endpoints::{KeyKind, RowVersion},
     job_key, text_digest, whole_key,
 };
 
-use super::directories::Directories;
 use crate::{
     commands::submit::{
         batch_deps::depends,
@@ -44,7 +43,12 @@ pub struct KeyedList {
     pub(super) first_groups: BTreeSet<Arc<str>>,
     /// The position of the first line that waits for each group.
     pub(super) first_callbacks: BTreeMap<Arc<str>, usize>,
-    pub(super) directories: Directories,
+    /// What people call each line.
+    pub(super) names: Vec<String>,
+    /// Whether each line waits for one of its own groups.
+    pub(super) awaits_own_group: Vec<bool>,
+    /// The existing jobs that the lines wait for.
+    pub(super) awaited_ids: BTreeSet<JobId>,
     /// The digests of the inherited environments, in the form in which the cluster reports them.
     pub(super) environments: BTreeSet<Option<String>>,
     pub files: FilePlan,
@@ -65,6 +69,7 @@ impl KeyedList {
     /// `jobs` must be a table or a file that can be read again.
     pub fn of_list(jobs: &JobList, key: &[String], purpose: Purpose) -> Result<Self, CliError> {
         let JobList::Table { jobs: table, .. } = jobs else { return Self::of_pipeline(jobs, key, purpose) };
+        table.check_index_is_unused().map_err(CliError::usage)?;
         let template = &table.template;
         let mut list = Self { kind: KeyKind::Table, purpose, ..Self::default() };
         list.add_settings(&template.spec, template.environment.as_ref());
@@ -72,7 +77,7 @@ impl KeyedList {
         for (position, (key, revision)) in table.keys_and_revisions(key)?.into_iter().enumerate() {
             list.add_row(table.line(position), key, revision, &template.spec);
         }
-        list.directories = Directories::of_table(table);
+        list.names = (0..table.count()).map(|position| table.key_name(position, key)).collect();
         Ok(list)
     }
 
@@ -108,13 +113,13 @@ impl KeyedList {
         let work = Spec { unique: Some(first_part.as_str().into()), environment: None, ..spec.clone() };
         let revision = match work.into_queue() {
             Ok(job) => {
-                self.directories.add(command_directory(&job));
                 let variables = spec.environment.as_ref().and_then(environment_digest);
                 text_digest(&(whole_key(&job, variables).unwrap_or(first_part), &job.params))
             }
             Err(_) => first_part,
         };
         self.add_row(number, text_digest(&name), revision, spec);
+        self.names.push(name.to_owned());
     }
 
     /// Notes what the next rows have in common.
@@ -127,6 +132,11 @@ impl KeyedList {
         }
         for group in depends(spec).filter_map(dependency_group) {
             self.first_callbacks.entry(group.into()).or_insert(self.versions.len());
+        }
+        for depends in depends(spec) {
+            if let JobRef::Id(id) = depends.on {
+                self.awaited_ids.insert(id);
+            }
         }
 
         self.environments.insert(environment.and_then(environment_digest).map(|digest| format!("{digest:032x}")));
@@ -141,6 +151,8 @@ impl KeyedList {
             version.depends.extend(depends(spec).cloned());
         }
 
+        let is_own = |group: &str| spec.groups.iter().any(|own| **own == *group);
+        self.awaits_own_group.push(depends(spec).filter_map(dependency_group).any(is_own));
         self.numbers.push(number);
         self.versions.push(version);
     }

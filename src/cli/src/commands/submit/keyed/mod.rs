@@ -1,13 +1,13 @@
 //! `--key` and `--prune`, for a table, a pipeline or a single job (docs/reference/tables.md, Keys).
 //!
 //! `list` describes each of the three as rows with keys and revisions, which the cluster compares with their jobs. This
-//! module removes the jobs that are left over, `directories` notices another project's jobs, `runs` notices those of a
-//! schedule, and `report` explains the plan.
+//! module removes the jobs that are left over, `labels` and `checks` reject what may be other work, and `report` explains
+//! the plan.
 
-mod directories;
+mod checks;
+mod labels;
 mod list;
 mod report;
-mod runs;
 
 use std::{
     cmp::Reverse,
@@ -16,16 +16,18 @@ use std::{
 };
 
 use raftq_api::{
-    ErrorBody, JobId,
-    endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, RowAction, RowPlan},
+    ErrorBody, JobId, ReplaceMembersRequest, ReplacedMember,
+    endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, ReplaceMembers, RowAction, RowPlan},
 };
-use raftq_types::error_code::ErrorCode;
+use raftq_types::{error_code::ErrorCode, limits::REPLACEMENTS_PER_REQUEST_MAX};
 
-pub use self::list::{KeyedList, Purpose};
+pub use self::{
+    labels::Labels,
+    list::{KeyedList, Purpose},
+};
 use super::{
     files::{FileArgs, FilePlan},
-    plan::{Actions, compare, read_dependents},
-    repair::Repair,
+    plan::{Actions, compare, read_dependents, send},
 };
 use crate::{
     context::{CliContext, running_job},
@@ -59,23 +61,19 @@ pub struct KeyArgs {
     pub files: FileArgs,
 }
 
+#[derive(Default)]
 pub struct KeyedPlan {
     list: KeyedList,
     prunes: bool,
     pub actions: Actions,
     pub rows: Vec<RowPlan>,
-    /// The groups that need a new batch, because the current one was reset, would count deleted jobs or is a run's.
+    pub labels: Labels,
+    /// The groups that need a new batch, because the current one would count deleted jobs.
     pub new_batches: BTreeSet<Arc<str>>,
-    /// A description of each run whose batch the submission leaves for a new one, by group.
-    bypassed_runs: BTreeMap<Arc<str>, String>,
-    /// The same for the runs whose batches it continues.
-    joined_runs: BTreeMap<Arc<str>, String>,
-    /// Whether a run has taken over the first group since these rows were last submitted.
-    follows_run: bool,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.
     pub highest_index_of_run: Option<i64>,
-    /// Whether keyed jobs have submitted members, which would leave with them unless this submission names them too.
-    pub has_owners: bool,
+    /// Whether a line has the key of a member.
+    keeps_member: bool,
     /// The members that the submission lacks, by the group that lists them.
     leftovers: BTreeMap<Arc<str>, Vec<ExistingJob>>,
     /// The unfinished jobs of pipelines that depend on this file, in groups that it does not name.
@@ -109,51 +107,32 @@ impl KeyedPlan {
             ));
         }
 
-        let mut plan = Self {
-            list,
-            prunes: keys.prune,
-            actions: Actions::default(),
-            rows: Vec::new(),
-            new_batches: BTreeSet::new(),
-            bypassed_runs: BTreeMap::new(),
-            joined_runs: BTreeMap::new(),
-            follows_run: false,
-            highest_index_of_run: None,
-            has_owners: false,
-            leftovers: BTreeMap::new(),
-            stranded: Vec::new(),
-            earlier_callbacks: Vec::new(),
-            deleted: BTreeMap::new(),
-            removals: BTreeMap::new(),
-        };
+        let mut plan = Self { list, prunes: keys.prune, ..Self::default() };
         let Some(first_group) = plan.list.groups.first().cloned() else { return Ok(plan) };
-        let mut request = plan.request();
-        let mut first = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
-        plan.rows = std::mem::take(&mut first.rows);
-        if plan
-            .list
-            .files
-            .compare(context, first.records_files == Some(true), &plan.rows, &mut plan.list.versions)
-            .await?
-        {
+        let mut request = PlanRequest { kind: Some(plan.list.kind), ..PlanRequest::default() };
+        let mut batches = BTreeMap::new();
+        for group in &plan.list.first_groups {
+            batches.insert(group.clone(), send(context, group, &request).await?);
+        }
+
+        plan.labels = Labels::new(&plan.list, &batches, new_batch)?;
+        request.directory.clone_from(&plan.labels.directory);
+        plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?.rows;
+        let records_files = batches.values().all(|batch| batch.records_files == Some(true));
+        if plan.list.files.compare(context, records_files, &plan.rows, &mut plan.list.versions).await? {
             plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?.rows;
         }
-        plan.has_owners = first.has_owners == Some(true);
-        plan.follows_run = first.other_schedule.is_some() && plan.rows.iter().all(|row| !row.member);
 
         if new_batch {
             request.changed_groups.clone_from(&plan.list.groups);
+            plan.earlier_callbacks = plan.find_earlier_callbacks(context, &first_group).await?;
         } else {
-            plan.find_leftovers(context, &first).await?;
-            plan.check_running_jobs_of_runs()?;
+            plan.find_leftovers(context, &batches).await?;
             request.changed_groups.extend(plan.new_batches.iter().cloned());
         }
+        plan.check(context, new_batch).await?;
         if plan.prunes && plan.list.kind == KeyKind::Pipeline {
             plan.stranded = plan.find_stranded(context, &first_group).await?;
-        }
-
-        if new_batch || plan.follows_run {
-            plan.earlier_callbacks = plan.find_earlier_callbacks(context, &first_group).await?;
         }
 
         // Only now is it known which inputs the submission takes away.
@@ -178,14 +157,10 @@ impl KeyedPlan {
         &self.list.files
     }
 
-    /// Makes the changes that precede the submission. Returns false if the user declines.
-    pub async fn begin(&mut self, context: &CliContext) -> Result<bool, CliError> {
-        if !self.join_runs(context)? || !self.take_over(context).await? {
-            return Ok(false);
-        }
-
+    /// Makes the changes that precede the submission.
+    pub async fn begin(&mut self, context: &CliContext) -> Result<(), CliError> {
         for (group, ids) in self.regrouped() {
-            removal(&ids, Vec::new()).apply(context, &group, &[]).await?;
+            remove_members(context, &group, &ids, &[]).await?;
         }
 
         // Members can be removed only while their batch is current.
@@ -193,7 +168,7 @@ impl KeyedPlan {
             self.prune(context, &group, &[]).await?;
             batches::start(context, &group).await?;
         }
-        Ok(true)
+        Ok(())
     }
 
     /// Returns the positions of the lines that must begin a request, because a group is pruned just before them.
@@ -228,49 +203,57 @@ impl KeyedPlan {
         groups
     }
 
-    fn request(&self) -> PlanRequest {
-        PlanRequest { kind: Some(self.list.kind), ..PlanRequest::default() }
+    /// What messages call the submission.
+    fn source(&self) -> &'static str {
+        match self.list.kind {
+            KeyKind::Table => "table",
+            KeyKind::Pipeline => "file",
+            _ => "submission",
+        }
     }
 
-    /// `first` has the facts about the batch of the first group.
-    async fn find_leftovers(&mut self, context: &CliContext, first: &PlanResponse) -> Result<(), CliError> {
-        let is_table = self.list.kind == KeyKind::Table;
-        // A backfill's own batch says nothing about the rows of the run that it repeats.
-        let may_prune_run = self.prunes && running_job().is_some();
-        let is_complete =
-            is_table && !may_prune_run && self.rows.iter().filter(|row| row.member).count() as u64 == first.members;
-
-        for (position, group) in self.list.groups.clone().into_iter().enumerate() {
-            // Only its first group has leftovers of a table.
-            if is_table && position > 0 {
-                let batch = compare(context, &group, &[], self.request()).await?;
-                self.bypasses_run(&group, &batch);
-                continue;
-            }
-
-            let batch = if is_complete { first.clone() } else { self.list_members(context, &group).await? };
-            if self.bypasses_run(&group, &batch) {
-                continue;
-            }
-            if is_table && batch.in_run == Some(true) {
-                let indexes = batch.listed.iter().map(|job| job.index).chain(self.rows.iter().map(|row| row.index));
+    /// `batches` has the groups to which the keys belong.
+    async fn find_leftovers(
+        &mut self,
+        context: &CliContext,
+        batches: &BTreeMap<Arc<str>, PlanResponse>,
+    ) -> Result<(), CliError> {
+        let kind = self.list.kind;
+        for (group, batch) in batches {
+            let is_complete = match kind {
+                // A backfill's own batch says nothing about the rows of the run that it repeats.
+                KeyKind::Table if self.prunes && running_job().is_some() => false,
+                KeyKind::Table => self.rows.iter().filter(|row| row.member).count() as u64 == batch.members,
+                KeyKind::Pipeline => false,
+                _ => !self.prunes,
+            };
+            let members = if is_complete { Vec::new() } else { self.list_members(context, group, kind).await? };
+            if kind == KeyKind::Table && batch.in_run == Some(true) {
+                let indexes = members.iter().map(|job| job.index).chain(self.rows.iter().map(|row| row.index));
                 self.highest_index_of_run = Some(indexes.flatten().max().unwrap_or(0));
             }
+            self.add_leftovers(group, members);
 
             // A single job often shares its group with a table, whose rows a new batch would leave behind.
-            let is_home = self.list.first_groups.contains(&group);
-            let drops_deleted = self.prunes && batch.deleted > 0 && is_home && self.list.kind != KeyKind::Job;
-            if is_table && (batch.reset || drops_deleted) {
-                self.new_batches.extend(self.list.groups.iter().cloned());
-            } else if drops_deleted {
-                self.new_batches.insert(group.clone());
-            } else if batch.deleted > 0 && is_home && !batch.reset {
-                self.deleted.insert(group.clone(), batch.deleted);
+            match kind {
+                _ if batch.deleted == 0 => {}
+                KeyKind::Table if self.prunes => self.new_batches.extend(self.list.groups.iter().cloned()),
+                KeyKind::Pipeline if self.prunes => self.new_batches.extend([group.clone()]),
+                _ => self.deleted.extend([(group.clone(), batch.deleted)]),
             }
+        }
 
-            if self.prunes || !batch.reset {
-                self.add_leftovers(group, batch.listed, is_home);
-            }
+        // Other files can share a further group, so only the job of a line that has moved is left over there.
+        for group in
+            self.list.groups.clone().iter().filter(|at| kind == KeyKind::Pipeline && !batches.contains_key(*at))
+        {
+            let mut members = self.list_members(context, group, kind).await?;
+            let names: HashSet<&str> = self.list.names.iter().map(String::as_str).collect();
+            members.retain(|job| {
+                job.name.as_deref().is_some_and(|name| names.contains(name))
+                    && job.groups.iter().all(|group| self.list.groups.contains(group))
+            });
+            self.add_leftovers(group, members);
         }
         Ok(())
     }
@@ -298,32 +281,30 @@ impl KeyedPlan {
         Ok(others.filter(|id| !own.contains(id)).map(|id| id.0).collect())
     }
 
-    async fn list_members(&self, context: &CliContext, group: &str) -> Result<PlanResponse, CliError> {
+    async fn list_members(
+        &self,
+        context: &CliContext,
+        group: &str,
+        kind: KeyKind,
+    ) -> Result<Vec<ExistingJob>, CliError> {
         let mut listed = Vec::new();
-        let mut request = self.request();
-        request.list_after = Some(JobId(0));
+        let mut request = PlanRequest { kind: Some(kind), list_after: Some(JobId(0)), ..PlanRequest::default() };
         if self.prunes {
             request.pruned_groups.push(group.into());
         }
-        loop {
-            let mut page = compare(context, group, &[], request.clone()).await?;
+        while request.list_after.is_some() {
+            let mut page = send(context, group, &request).await?;
             listed.append(&mut page.listed);
             request.list_after = page.next;
-            if page.next.is_none() {
-                page.listed = listed;
-                return Ok(page);
-            }
         }
+        Ok(listed)
     }
 
-    fn add_leftovers(&mut self, group: Arc<str>, mut members: Vec<ExistingJob>, is_home: bool) {
-        // Other pipelines can share a further group, so only a job that has moved away is left over there.
+    fn add_leftovers(&mut self, group: &Arc<str>, mut members: Vec<ExistingJob>) {
         let keys: HashSet<&str> = self.rows.iter().map(|row| &*row.unique).collect();
-        let names: HashSet<&str> = self.list.versions.iter().filter_map(|row| row.name.as_deref()).collect();
-        members.retain(|job| {
-            job.unique.as_deref().is_none_or(|key| !keys.contains(key))
-                && (is_home || job.name.as_deref().is_some_and(|name| names.contains(name)))
-        });
+        let count = members.len();
+        members.retain(|job| job.unique.as_deref().is_none_or(|key| !keys.contains(key)));
+        self.keeps_member |= members.len() < count;
         if members.is_empty() {
             return;
         }
@@ -332,11 +313,11 @@ impl KeyedPlan {
         members.sort_by_key(|job| (job.unsuccessful, Reverse(job.id)));
         for job in members.iter().filter(|_| self.prunes) {
             let others = if self.list.kind == KeyKind::Table { &self.list.groups } else { &job.groups };
-            for group in others.iter().chain([&group]).collect::<BTreeSet<_>>() {
+            for group in others.iter().chain([group]).collect::<BTreeSet<_>>() {
                 self.removals.entry(group.clone()).or_default().push(job.id.0);
             }
         }
-        self.leftovers.insert(group, members);
+        self.leftovers.insert(group.clone(), members);
     }
 
     /// Returns the jobs that leave each group that their lines no longer name. Tables can share a row, which therefore
@@ -365,14 +346,15 @@ impl KeyedPlan {
         }
 
         // Any line that a waiting callback might not cover can be the correction of a removed one.
-        let corrections = (0..ids.len())
+        let corrections: Vec<u64> = (0..ids.len())
             .filter(|position| self.list.versions[*position].groups.contains(group))
             .filter(|position| self.actions.runs(*position) || ids[*position] > callback)
+            .map(|position| ids[position])
             .collect();
-        let removed = removal(&leaving, corrections).apply(context, group, ids).await?;
+        let removed = remove_members(context, group, &leaving, &corrections).await?;
 
         // Only the current batch can lose members, and a later run of the schedule may have started another.
-        if running_job().is_some() && removed.len() < self.leftovers.get(group).map_or(0, Vec::len) {
+        if running_job().is_some() && removed < self.leftovers.get(group).map_or(0, Vec::len) {
             let message =
                 format!("cannot prune group `{group}`: its batch has changed; repeat a scheduled run with a backfill");
             return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Conflict.as_str(), message)));
@@ -400,6 +382,22 @@ async fn oldest_waiting_job(context: &CliContext, group: &str, leaving: &[u64]) 
     Ok(dependents.iter().map(|job| job.id.0).find(|id| !leaving.contains(id)))
 }
 
-fn removal(ids: &[u64], added: Vec<usize>) -> Repair {
-    Repair { replaced: ids.iter().map(|id| (*id, None)).collect(), added }
+/// Returns how many jobs have left the batch. The callbacks that waited for the first one wait for the jobs in `added`.
+async fn remove_members(context: &CliContext, group: &str, leaving: &[u64], added: &[u64]) -> Result<usize, CliError> {
+    let Some((first, others)) = leaving.split_first() else { return Ok(0) };
+    let entry = |old: &u64, new: Option<&u64>| ReplacedMember { old: JobId(*old), new: new.copied().map(JobId) };
+
+    // The added jobs come early, so that the other old jobs still hold back the callbacks between two requests.
+    let mut entries = vec![entry(first, None)];
+    entries.extend(added.iter().map(|new| entry(first, Some(new))));
+    entries.extend(others.iter().map(|old| entry(old, None)));
+
+    let mut removed = 0;
+    for jobs in entries.chunks(REPLACEMENTS_PER_REQUEST_MAX) {
+        let request = ReplaceMembersRequest { jobs: jobs.to_vec() };
+        let request = context.request(ReplaceMembers(group.to_owned())).body(&request);
+        let response = request.map_call(|call| call.map_call(|call| call.sent_by_job(running_job()))).send().await?;
+        removed += response.replaced.len();
+    }
+    Ok(removed)
 }

@@ -33,8 +33,6 @@ const COLUMNS_LISTED_MAX: usize = 10;
 
 pub struct TableJobs {
     pub template: SpecTemplate,
-    /// Identifies the table's file, if it has one and the cluster records it.
-    pub source: Option<String>,
     pub(super) table: Table,
     /// The index of each row, and the number of earlier rows with the same values.
     pub(super) identities: Vec<RowIdentity>,
@@ -42,7 +40,7 @@ pub struct TableJobs {
     pub(super) keyed: Vec<KeyedRow>,
     requests: Vec<RowRequest>,
     /// `--cwd`, if it has a placeholder. The template's absolute path also contains text that the user did not write.
-    pub varying_directory: Option<String>,
+    pub(super) varying_directory: Option<String>,
     /// Present if the jobs get unique keys.
     keys: Option<KeyContext>,
     /// The rows whose jobs have keys from an earlier release.
@@ -91,7 +89,6 @@ impl TableJobs {
         });
         let jobs = Self {
             template,
-            source: None,
             identities: identities(&table),
             table,
             keyed: Vec::new(),
@@ -209,7 +206,9 @@ impl TableJobs {
         env.extend(
             row.cells.iter().map(|cell| (variable_name(&table.columns[cell.column]), cell.value.text().to_owned())),
         );
-        env.insert(INDEX_VARIABLE.to_owned(), index.to_string());
+        if self.keyed.is_empty() {
+            env.insert(INDEX_VARIABLE.to_owned(), index.to_string());
+        }
 
         let directory = self.varying_directory.as_deref().map(fill).transpose()?;
         let directory = directory.map(|cwd| resolve_working_dir(Some(&cwd))).transpose();

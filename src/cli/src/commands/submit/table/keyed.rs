@@ -51,6 +51,12 @@ impl TableJobs {
         Ok(versions)
     }
 
+    /// Returns what people call a row: its values in the columns of `--key`, in that order.
+    pub fn key_name(&self, position: usize, key: &[String]) -> String {
+        let values = self.table.values(&self.table.rows[position]);
+        key.iter().map(|name| values.get(name.trim()).copied().unwrap_or_default()).collect::<Vec<_>>().join(",")
+    }
+
     /// Gives the rows their keys and indexes, and decides which of them need not be sent.
     pub async fn follow(&mut self, context: &CliContext, plan: &KeyedPlan, new_batch: bool) -> Result<(), CliError> {
         // A new row gets an index that no job of the group has had, so that it overwrites no other row's files.
@@ -66,14 +72,10 @@ impl TableJobs {
         // The comparison covers neither `depends`, nor other groups, nor the batches that a running job passes on.
         let spec = &self.template.spec;
         let continues_batch = !new_batch && plan.new_batches.is_empty();
-        let can_skip = continues_batch
-            && !plan.has_owners
-            && spec.depends.is_empty()
-            && spec.groups.len() == 1
-            && running_job().is_none();
+        let can_skip = continues_batch && spec.depends.is_empty() && spec.groups.len() == 1 && running_job().is_none();
         for (position, row) in plan.rows.iter().enumerate() {
             // The first row is always sent, so that the batch stays open for the script's next submission.
-            let is_done = can_skip && position > 0 && row.action == RowAction::Keep && row.finished && row.member;
+            let is_done = can_skip && position > 0 && row.action == RowAction::Keep && row.settled == Some(true);
             let is_done = is_done && plan.files().is_recorded(position);
             self.keyed.push(KeyedRow { unique: row.unique.clone(), finished_job: row.id.filter(|_| is_done) });
         }

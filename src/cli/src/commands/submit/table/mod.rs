@@ -1,25 +1,24 @@
 //! `--table`: one job per row of a CSV, TSV or JSON Lines file (docs/reference/tables.md).
 //!
 //! This module decodes the file, and `delimited` or `json_rows` parses it. `non_data` rejects rows that are not
-//! meant as jobs, and `jobs` turns a row into a spec. `references` checks the command against the columns. `keyed` identifies the rows with `--key`. Without it, `plan` compares
-//! the table with a previous submission, whose rows `earlier` recognizes. The whole table is held in memory, so a mistake
-//! in any row stops the submission before it starts.
+//! meant as jobs, and `jobs` turns a row into a spec. `references` checks the command against the columns. `keyed`
+//! identifies the rows with `--key`, and `once` without it. The whole table is held in memory, so a mistake in any row
+//! stops the submission before it starts.
 
 mod delimited;
-mod earlier;
 mod files;
 mod jobs;
 mod json_rows;
 mod keyed;
 mod non_data;
-mod plan;
+mod once;
 mod references;
 
 use std::path::Path;
 
 use raftq_common::{encoding, small_file};
 
-pub use self::{jobs::TableJobs, plan::TablePlan};
+pub use self::jobs::TableJobs;
 use super::spec_stream::SyntaxError;
 use crate::{error::CliError, parse::input::InputFile};
 

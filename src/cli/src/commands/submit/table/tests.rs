@@ -237,30 +237,20 @@ fn build_spec_takes_requests_from_columns() {
 }
 
 #[test]
-fn resubmit_table_keeps_indexes_and_replaces_corrected_rows() {
+fn resubmit_table_keeps_indexes_and_gives_changed_rows_new_ones() {
     const FLAGS: &str = "--unique-command --stdout %a.log -- ./run {x}";
-    // The first submission had the rows a, b and c, of which b failed. Another command shares the group.
-    let member = |(id, spec): (u64, Value)| {
-        let state = if spec["params"]["x"] == "b" { "failed" } else { "succeeded" };
-        sample(
-            json!({ "id": id, "state": state, "index": spec["index"], "params": spec["params"], "unique": spec["unique"] }),
-        )
-    };
-    let submitted = specs("x\na\nb\nc\n", FLAGS).into_iter().chain(specs("x\nb\n", "--unique-command -- ./other {x}"));
-    let members: Vec<_> = (1..).zip(submitted).map(member).collect();
+    let member =
+        |(id, spec): (u64, Value)| sample(json!({ "id": id, "index": spec["index"], "params": spec["params"] }));
+    let members: Vec<_> = (1..).zip(specs("x\na\nb\nc\n", FLAGS)).map(member).collect();
 
-    for (rows, indexes, replaced) in [
-        ("a new b c", vec![1, 4, 2, 3], vec![]),
-        ("c fixed a", vec![3, 2, 1], vec![(2, Some(1))]),
-        ("a b changed", vec![1, 2, 4], vec![]),
-        ("a c", vec![1, 3], vec![]),
-        ("a fixed", vec![1, 4], vec![]),
-        ("a", vec![1], vec![]),
-        ("other table", vec![1, 2], vec![]),
+    for (rows, indexes) in [
+        ("a new b c", vec![1, 4, 2, 3]),
+        ("c fixed a", vec![3, 4, 1]),
+        ("b b", vec![2, 4]),
+        ("other table", vec![1, 2]),
     ] {
         let mut jobs = jobs(&format!("x\n{}\n", rows.replace(' ', "\n")), FLAGS);
-        let earlier = jobs.earlier_rows(&members);
-        assert_eq!(jobs.continue_batch(&members, &earlier).0.replaced, replaced, "{rows}");
+        jobs.keep_indexes(&members);
         assert_eq!(jobs.identities.iter().map(|row| row.index).collect::<Vec<_>>(), indexes, "{rows}");
     }
 }

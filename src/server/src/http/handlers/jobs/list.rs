@@ -176,6 +176,7 @@ fn selector(params: JobListQuery, times: Times<'_>) -> Result<JobSelector, ApiEr
         index: params.index,
         worker: params.worker,
         unique: params.unique,
+        key: params.key,
         words: params.words,
         search: params.search,
         filter: params.filter,

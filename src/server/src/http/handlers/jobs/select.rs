@@ -45,6 +45,7 @@ pub async fn select(QueryParams(query): QueryParams<SelectQuery>, call: ApiReque
         index: query.index,
         worker: query.worker,
         unique: query.unique,
+        key: query.key,
         words: query.words,
         filter: query.filter,
         archived: query.archived,

@@ -36,7 +36,11 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
 
     for spec in submission.jobs.iter_mut().flatten() {
         if parent.is_some() {
-            Arc::make_mut(spec).origin = parent.map(Origin::RunningJob);
+            let spec = Arc::make_mut(spec);
+            spec.origin = parent.map(Origin::RunningJob);
+            if let Some(key) = &mut spec.key {
+                Arc::make_mut(key).sender = parent;
+            }
         }
         // Unique keys compare jobs as they are stored.
         if let Some(user) = call.principal.run_as() {

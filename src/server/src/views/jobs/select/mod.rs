@@ -60,6 +60,7 @@ pub struct JobSelector {
     pub indexes: Option<IndexSet>,
     pub worker: Option<String>,
     pub unique: Option<String>,
+    pub key: Option<String>,
     pub words: Option<Words>,
     pub filter: Option<Filter>,
     /// Includes all archived jobs.
@@ -184,6 +185,7 @@ impl JobSelector {
             || self.only_current
             || self.indexes.is_some()
             || self.unique.is_some()
+            || self.key.is_some()
             || self.worker.is_some()
             || self.words.is_some()
             || self.filter.is_some()
@@ -230,7 +232,8 @@ impl JobSelector {
     }
 
     fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
-        if self.name.is_none() && self.group.is_none() && self.indexes.is_none() && self.words.is_none() {
+        let has_label = self.name.is_some() || self.key.is_some() || self.group.is_some();
+        if !has_label && self.indexes.is_none() && self.words.is_none() {
             return true;
         }
         read::load_fields(rows, parts, &[Field::Name]);
@@ -242,7 +245,9 @@ impl JobSelector {
             (Some(members), false) => members.includes_guest(rows, &parts.job),
         });
         let index = self.indexes.as_ref().is_none_or(|indexes| spec.index.is_some_and(|index| indexes.contains(index)));
-        name && group
+        let key = self.key.as_deref().is_none_or(|key| spec.key.as_ref().is_some_and(|own| *own.name == *key));
+        name && key
+            && group
             && index
             && self.words.as_ref().is_none_or(|words| words.fit(&spec) || matches_with_error(words, &spec, rows, parts))
     }

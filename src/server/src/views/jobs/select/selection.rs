@@ -187,7 +187,8 @@ impl Selection {
     /// Returns the job that a wait judges even if it has finished. A key or a name stands for one piece of work,
     /// whereas a wait for a queue only drains it.
     pub fn newest_match(&self, view: &StateView) -> Option<JobId> {
-        let names_one_task = self.selector.unique.is_some() || self.selector.name.is_some();
+        let names_one_task =
+            self.selector.unique.is_some() || self.selector.key.is_some() || self.selector.name.is_some();
         if self.purpose != Purpose::Wait || !self.has_default_states || !names_one_task {
             return None;
         }
