@@ -49,8 +49,8 @@ impl SecuredCluster {
 
     fn start_worker(&self, flags: &[&str]) -> Process {
         let (ca, token) = (ca_file(&self.cluster), self.token("builder", "work"));
-        let variables =
-            [("RAFTQ_CA", ca.to_str().unwrap()), ("RAFTQ_TOKEN_FILE", token.to_str().unwrap()), SYSTEM_PATH];
+        let [ca, token] = [&ca, &token].map(|path| path.to_str().expect("the path is UTF-8"));
+        let variables = [("RAFTQ_CA", ca), ("RAFTQ_TOKEN_FILE", token), SYSTEM_PATH];
         let arguments = [&["worker", "-q", "remote,inner", "--slots", "4"], flags].concat();
         Process::start_with(&self.cluster, "worker", &variables, &arguments)
     }
