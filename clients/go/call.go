@@ -30,7 +30,7 @@ type request struct {
 	body   []byte
 	// key is the caller's idempotency key. If key is empty, a write gets a generated key.
 	key string
-	// parentJob is the ID of the running job that sends a submission, if any.
+	// parentJob is the ID of the running job that sends the request, if any.
 	parentJob string
 	// longPoll is how long the server can hold the request.
 	longPoll time.Duration

@@ -46,6 +46,10 @@ func (c *Client) Do(ctx context.Context, method, path string, body, result any) 
 	}
 
 	r := request{method: strings.ToUpper(method), path: path}
+	if r.method == http.MethodGet || path == "/v1/jobs/bulk" {
+		// In a run of a schedule, a group's name means that run's batch.
+		r.parentJob = runningJob(ctx)
+	}
 	if body != nil {
 		var err error
 		if r.body, err = encodeJSON(body); err != nil {

@@ -55,7 +55,7 @@ func (c *Client) StartBatch(ctx context.Context, group string) error {
 // WaitGroup blocks until a group has settled. Only ctx limits the wait, which continues through failovers and outages.
 func (c *Client) WaitGroup(ctx context.Context, name string) (*GroupInfo, error) {
 	path := fmt.Sprintf("%s?wait_ms=%d", groupPath(name), longPollDuration.Milliseconds())
-	poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true}
+	poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true, parentJob: runningJob(ctx)}
 	for {
 		var record groupRecord
 		if err := c.transport.do(ctx, poll, &record); err != nil {

@@ -6,6 +6,7 @@ import asyncio
 import pickle
 from datetime import timedelta
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 from conftest import until
@@ -39,7 +40,7 @@ def test_array_above_request_limit_is_split(mock: Mock) -> None:
     group = raftq.Client(mock.address).submit_array(range(10_001), kind="sum", groups=["sweep"])
     assert group.name == "sweep"
     assert len(group.jobs) == 10_001
-    assert mock.requests[1].body["jobs"] == [{"kind": "sum", "groups": ["sweep"], "meta": {"raftq_index": 10_000}}]
+    assert mock.requests[1].body["jobs"] == [{"kind": "sum", "groups": ["sweep", ANY], "meta": {"raftq_index": 10_000}}]
 
 
 @pytest.mark.parametrize(("indexes", "error"), [([], ValueError), ("1-3", TypeError), ([0.5], TypeError)])
@@ -67,6 +68,26 @@ def test_start_batch_leaves_earlier_jobs_behind(client: raftq.Client, queue: str
     client.submit(queue=queue, body="", groups=[queue])
     client.start_batch(queue)
     assert client.group(queue).fields["total"] == 0
+
+
+def test_array_in_reused_group_covers_only_its_own_jobs(client: raftq.Client, queue: str) -> None:
+    first = client.submit_array([1], group=queue, shell="exit 1", on_failure="error")
+    client.submit(sleep=0, depends=[first.dependency("error")]).wait(60)
+
+    second = client.submit_array([2, 3], group=queue, sleep=0)
+    callback = client.submit(sleep=0, depends=[second.dependency("success")])
+
+    assert second.wait(60).fields["total"] == 2
+    assert callback.wait(60).status == "success"
+    assert client.group(queue).fields["total"] == 3
+    assert not [group.name for group in client.groups("raftq.")]
+
+
+def test_group_in_job_is_read_as_that_job(mock: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFTQ_JOB_ID", "7")
+    mock.otherwise = lambda _: (200, {"name": "night"})
+    raftq.Client(mock.address).group("night").refresh()
+    assert mock.requests[-1].headers["raftq-parent-job"] == "7"
 
 
 def test_group_dependency_runs_only_matching_callback(client: raftq.Client, queue: str) -> None:

@@ -4,7 +4,7 @@ import type { Api } from "./api.js";
 import type { FinalStatus } from "./definition.js";
 import { withQuery } from "./request.js";
 import { type JobOutcome, readOutcomes } from "./results.js";
-import { runningJobId } from "./running-job.js";
+import { knownJobId, runningJobId } from "./running-job.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames } from "./validate.js";
@@ -41,7 +41,7 @@ export class Group {
 
   /** Reads the group's progress. An unknown group causes a `not_found` error. */
   async info({ signal }: CallOptions = {}): Promise<GroupInfo> {
-    return toGroupInfo(await this.#api.send(new Call("GET", this.#path), signal));
+    return toGroupInfo(await this.#api.send(new Call("GET", this.#path, { parentJob: knownJobId() }), signal));
   }
 
   /** Starts a new, empty batch. The previous batch keeps its jobs and callbacks. */
@@ -53,7 +53,7 @@ export class Group {
   async wait(options: CallOptions = {}): Promise<GroupInfo> {
     checkOptionNames(options, ["signal"]);
     for (;;) {
-      const call = new Call("GET", `${this.#path}?wait_ms=${POLL_MS}`, { waitMs: POLL_MS });
+      const call = new Call("GET", `${this.#path}?wait_ms=${POLL_MS}`, { waitMs: POLL_MS, parentJob: knownJobId() });
       const group = await this.#api.sendPatiently<WireGroup>(call, options.signal);
       if (group.settled) return toGroupInfo(group);
     }
@@ -65,8 +65,9 @@ export class Group {
    */
   async *results<Result = unknown>(options: CallOptions = {}): AsyncGenerator<JobOutcome<Result>, void> {
     checkOptionNames(options, ["signal"]);
+    const parentJob = knownJobId();
     const readPage = (after: string | undefined): Promise<WireResultPage> =>
-      this.#api.send(new Call("GET", withQuery(`${this.#path}/results`, { after })), options.signal);
+      this.#api.send(new Call("GET", withQuery(`${this.#path}/results`, { after }), { parentJob }), options.signal);
     let isEmpty = true;
     for await (const outcome of readOutcomes<Result>(readPage)) {
       isEmpty = false;

@@ -3,6 +3,7 @@
 import type { Api } from "./api.js";
 import { JOB_INFO_FIELDS, type JobInfo, toJobInfo } from "./job.js";
 import { withQuery } from "./request.js";
+import { knownJobId } from "./running-job.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames, invalid } from "./validate.js";
@@ -75,7 +76,7 @@ function readPage<Item>(
   format: Record<string, string | number | undefined>,
 ): Promise<Page<Item>> {
   const query = { ...selection, ...format, state: joinList("state", state), status: joinList("status", status) };
-  return api.send(new Call("GET", withQuery("/v1/jobs", query)), signal);
+  return api.send(new Call("GET", withQuery("/v1/jobs", query), { parentJob: knownJobId() }), signal);
 }
 
 function joinList(name: string, values: string | readonly string[] | undefined): string | undefined {

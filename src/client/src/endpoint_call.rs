@@ -68,6 +68,10 @@ impl Client {
             endpoints::Method::Patch => write(Method::PATCH),
             endpoints::Method::Delete => write(Method::DELETE),
         };
+
+        // In a run of a schedule, a group's name means that run's batch.
+        let can_name_group = E::ROUTE.method == endpoints::Method::Get || endpoint.path().ends_with("/jobs/bulk");
+        let call = if can_name_group { call.sent_by_job(crate::running_job::current()) } else { call };
         EndpointCall { client: self, endpoint, call: Ok(call) }
     }
 }

@@ -104,10 +104,8 @@ pub const REMOVED_SCHEDULES_KEPT: usize = 10_000;
 /// The number of limit groups that operators can always define, and of unused implicit groups that are retained. Implicit groups
 /// with live jobs are not limited.
 pub const LIMIT_GROUPS_MAX: usize = 10_000;
-/// A group is idle this long before the next submission restarts its counts, so a nightly batch can reuse its name.
-pub const GROUP_IDLE_MS: u64 = 6 * 3_600_000;
-/// How long a batch with failures is retained after its last job finished, if all of its jobs were deleted.
-pub const FAILED_BATCH_KEPT_MS: u64 = 30 * 86_400_000;
+/// How long a batch without jobs is retained, unless retention has deleted its last job.
+pub const EMPTY_BATCH_KEPT_MS: u64 = 30 * 86_400_000;
 /// The number of batches of which a job can be a member.
 pub const INHERITED_BATCHES_MAX: usize = 2 * GROUPS_MAX;
 /// The number of members that one request replaces.

@@ -67,16 +67,53 @@ fn wait_for_group_after_cancel_fails_and_reports_totals() {
     assert!(wait.stderr.contains("3 jobs: 2 succeeded, 1 canceled"), "{}", wait.stderr);
 
     assert_eq!(bash(&cluster, "raftq delete 1 && raftq wait -g night").code, 1);
-    bash_ok(&cluster, "raftq group reset night && raftq submit -g night -- true && raftq wait -g night");
-    assert_ne!(bash(&cluster, "raftq group reset nihgt").code, 0);
+    bash_ok(&cluster, "raftq group new-batch night && raftq submit -g night -- true && raftq wait -g night");
 }
 
 #[test]
-fn submit_after_cancel_of_whole_group_starts_new_batch() {
+fn submit_after_deletion_but_not_cancellation_of_whole_group_starts_new_batch() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq submit -g s -q idle --array 1-2 -- true && raftq cancel -g s");
+    bash_ok(&cluster, "raftq submit -g s --wait -- true");
+    assert!(bash_ok(&cluster, "raftq group show s").starts_with("s\t3\t"));
+
+    bash_ok(&cluster, "raftq delete -g s");
+    assert_ne!(bash(&cluster, "raftq group show s").code, 0);
     bash_ok(&cluster, "raftq submit -g s --array 1-2 -- true && raftq submit -d group:s:success --wait -- true");
-    assert!(bash_ok(&cluster, "raftq groups s").starts_with("s\t2\t"));
+    assert!(bash_ok(&cluster, "raftq group show s").starts_with("s\t2\t"));
+}
+
+#[test]
+fn submit_script_with_callback_twice_names_both_meanings() {
+    let cluster = Cluster::of_one();
+    let script = |flags: &str| {
+        format!("raftq submit -g s {flags} --array 1-2 -- true; raftq submit -d group:s:success --wait -- true")
+    };
+    bash_ok(&cluster, &script(""));
+
+    let again = bash(&cluster, &script(""));
+    assert_ne!(again.code, 0);
+    assert!(again.stderr.contains("--new-batch") && again.stderr.contains("`raftq rerun 3`"), "{}", again.stderr);
+    assert_eq!(bash_ok(&cluster, "raftq rerun 3 >&2 && raftq wait 6 >&2 && raftq inputs 6").lines().count(), 4);
+
+    bash_ok(&cluster, &script("--new-batch"));
+    assert_eq!(bash_ok(&cluster, "raftq inputs 9").lines().count(), 2);
+}
+
+#[test]
+fn select_group_of_several_runs_covers_all_or_the_named_one() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq schedule create nightly --cron @yearly -g night -- test -e fixed");
+    assert_eq!(bash(&cluster, "raftq schedule run nightly && raftq wait 1").code, 1);
+    bash_ok(&cluster, "touch fixed && raftq schedule run nightly && raftq wait 2");
+
+    assert_eq!(bash(&cluster, "raftq wait -g night").code, 1);
+    bash_ok(&cluster, "raftq wait -g night@2");
+
+    bash_ok(&cluster, "raftq submit -g night -q idle -- true && raftq cancel -g night");
+    assert_eq!(listed_statuses(&cluster).split_whitespace().collect::<Vec<_>>(), ["buried", "success", "canceled"]);
+    assert_eq!(bash_ok(&cluster, "raftq list -g night@nightly -o id"), "1\n2\n");
+    bash_ok(&cluster, "raftq retry -g night@1 && raftq wait -g night@nightly");
 }
 
 #[test]

@@ -7,7 +7,6 @@ use raftq_types::{
     command::{CancelHow, Command, JobEdit, LeaseAction, LeaseActionModifier},
     ids::JobId,
     job::{FailureRule, JobRef, JobState, OnConflict, Spec, StartTime, Status},
-    limits::GROUP_IDLE_MS,
 };
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
@@ -70,11 +69,11 @@ fn upgrade_with_more_finished_jobs_than_one_tick_counts_each_job_once() {
 }
 
 #[test]
-fn submit_to_long_idle_group_restarts_counts() {
+fn submit_to_new_batch_restarts_counts() {
     let mut replica = Replica::new();
     let old = replica.submit(in_group("nightly"));
     replica.run_to_success(old);
-    replica.advance(GROUP_IDLE_MS + 1);
+    replica.accept(Command::EndBatch { group: "nightly".into() });
 
     replica.submit(in_group("nightly"));
     let expected = GroupCounts { ready: 1, ..GroupCounts::default() };

@@ -8,11 +8,15 @@ use raftq_types::{
     command::{Command, LeaseAction, PolicyChange},
     ids::JobId,
     job::{FailureRule, FinalStatuses, JobRef, Origin, Spec, Status},
+    refusal::Refusal,
 };
 
 use crate::harness::{jobs::in_group, log::after, replica::Replica};
 
 pub const GROUP: &str = "batch";
+
+/// The idle time that ended a batch before feature level 16.
+pub const GROUP_IDLE_MS: u64 = 6 * 3_600_000;
 
 impl Replica {
     /// Submits a success callback and an error callback.
@@ -53,6 +57,14 @@ pub fn resubmit<const N: usize>(replica: &mut Replica, specs: [Spec; N]) -> [Job
     let response = replica.run(Command::SubmitAgain { jobs, atomic: true, earlier: JobId(0) });
     let CommandResponse::Submitted(results) = response else { panic!("expected submitted jobs: {response:?}") };
     std::array::from_fn(|position| results[position].as_ref().expect("is accepted").id)
+}
+
+/// Submits a list whose lines can be rejected separately.
+pub fn try_submit<const N: usize>(replica: &mut Replica, specs: [Spec; N]) -> [Result<JobId, Refusal>; N] {
+    let jobs = specs.map(|spec| Ok(Arc::new(spec))).into();
+    let response = replica.run(Command::Submit { jobs, atomic: false });
+    let CommandResponse::Submitted(results) = response else { panic!("expected submitted jobs: {response:?}") };
+    std::array::from_fn(|position| results[position].clone().map(|job| job.id))
 }
 
 /// A member that finishes when it fails.

@@ -105,7 +105,7 @@ EXEMPTIONS = {
         *("raftq submit", "raftq schedule create", "submitJobs", "planRows", "replaceMembers"),
     ],
     "The command concerns a group's counters and batches instead of its jobs": [
-        *("raftq group", "raftq group list", "raftq group show", "raftq group reset", "raftq group new-batch"),
+        *("raftq group", "raftq group list", "raftq group show", "raftq group new-batch"),
         *("showGroup", "resetGroup", "startBatch"),
     ],
 }

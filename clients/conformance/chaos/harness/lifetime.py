@@ -33,10 +33,7 @@ class Lifetime:
             self.fail_over()
 
     def end_batch(self) -> None:
-        if isinstance(self.cluster, ClockNode):
-            self.cluster.advance(WEEK_MS)
-        else:
-            self.user.run("submit", "--once", "--wait", "--depends", f"group:{self.user.name}:success", "--", "true")
+        self.user.run("group", "new-batch", self.user.name)
 
     def fail_over(self) -> None:
         leader = self.cluster.leader()

@@ -168,7 +168,7 @@ def test_resubmit_callback_runs_it_only_after_its_batch_has_changed(terminal, ve
 
 def submit_script(terminal, rows):
     specs = [job(terminal, row, unique=f"{terminal.name} {row}", groups=[terminal.name]) for row in rows]
-    members = [terminal.api.submit([spec], once=True)[0] for spec in specs]
+    members = [terminal.api.submit([spec], once=True, revisions=["1"])[0] for spec in specs]
 
     # The CLI derives these keys. A key that the user wrote would run only once.
     dependency = f"group:{terminal.name}"

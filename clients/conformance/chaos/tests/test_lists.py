@@ -27,6 +27,7 @@ def missed_by_last_callback(terminal, lists, part_size):
     """Runs a script for each list, which submits the list in parts and then a callback."""
     terminal.start_over()
     for numbers in lists:
+        terminal.run("group", "new-batch", terminal.name)
         for part in split(numbers, part_size):
             terminal.submit_list([{"kind": "echo", "queue": terminal.name, "args": number} for number in part], "--once")
         (callback,) = submit(terminal, jobs(terminal, 1, depends=[[f"group:{terminal.name}", ["success"]]]))

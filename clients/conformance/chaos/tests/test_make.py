@@ -187,16 +187,14 @@ def test_prune_stops_every_stage_of_a_removed_sample(terminal):
     assert terminal.run("list", *ids, "-o", "state").split() == ["waiting", "waiting", "canceled", "canceled"]
 
 
-def test_merge_in_the_group_of_another_operator_warns(node, terminal, tmp_path):
-    submit = ["submit", "--queue", terminal.name, "--group"]
-    warnings = []
+def test_merge_in_the_group_of_another_operator_receives_only_its_own_rows(node, terminal, tmp_path):
     for name in ("first", "second"):
         with closing(Terminal(node, tmp_path, node.token_file(f"{name}-operator", "operate"))) as operator:
-            operator.run(*submit, terminal.name, "--key", "row", "--", "true")
-            operator.run(*submit, operator.name, "--key", "merge", "--depends", f"group:{terminal.name}:success", "--", "true")
-            warnings.append("jobs of another user" in operator.last_notes)
+            operator.run("submit", "--group", terminal.name, "--key", "row", "--shell", f"echo '\"{name}\"' > $RAFTQ_RESULT_FILE")
+            merge = operator.run("submit", "--depends", f"group:{terminal.name}:success", "--", "true").strip()
+            operator.run("wait", merge)
 
-    assert warnings == [False, True]
+            assert operator.inputs(merge) == [name]
 
 
 def test_plan_says_why_rows_are_replaced_and_which_are_running(terminal):

@@ -35,10 +35,10 @@ def run(node):
 
 
 @pytest.fixture
-def name(node):
+def name(node, run):
     """A queue, a group, a limit group and a schedule have this name."""
     name = f"Night-{uuid.uuid4().hex[:12]}"
-    node.request("POST", "/v1/jobs", {"kind": "unserved", "queue": name, "groups": [name], "limits": [f"{name}:1"]})
+    run(f"submit --kind unserved --args 0 -q {name} -g {name} --limit {name}:1").check_returncode()
     node.request("PUT", f"/v1/schedules/{name}", {"cron": "0 0 29 2 *", "spec": {"sleep": 0}})
     return name
 

@@ -238,13 +238,13 @@ def run_states(node, terminal):
 
 @pytest.mark.parametrize("identity", ["--once", "--key=publish"])
 @pytest.mark.parametrize("night", ["running", "failed"])
-def test_script_with_new_batch_leaves_the_night_alone(node, terminal, identity, night):
+def test_script_outside_the_schedule_leaves_the_night_alone(node, terminal, identity, night):
     nightly = start_night(node, terminal, partial(run_table, terminal, "ab", "--prune"), identity)
     rows = claim(terminal, "exec")
     if night == "failed":
         end(terminal, rows, "failure")
 
-    run_table(terminal, "ac", "--prune", "--new-batch")
+    run_table(terminal, "ac", "--prune")
     by_hand = submit_publisher(terminal, identity)
 
     assert work(terminal) == "ac"
@@ -253,7 +253,7 @@ def test_script_with_new_batch_leaves_the_night_alone(node, terminal, identity, 
     if night == "running":
         end(terminal, rows)
         assert publish(terminal) == [nightly]
-        assert run_states(node, terminal) == ["succeeded"]
+    assert run_states(node, terminal) == ["succeeded" if night == "running" else "failed"]
 
 
 def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, verdict, seed, repetitions):
@@ -281,17 +281,19 @@ def test_backfills_with_prune_run_the_same_rows_as_a_terminal(node, terminal, ve
             earlier = rows
 
 
-def test_prune_in_older_run_recommends_only_a_backfill(node, terminal):
+def test_prune_in_older_run_changes_only_that_run(node, terminal):
     add_schedule(node, terminal, "--cron", "@daily", "--paused")
-    table = ["--group", terminal.name, "--queue", terminal.name, "--key", "id", "--prune", "--table", "-", "--", "true"]
-    backfill(node, terminal, 1, 2)
-    runs = [grant["job"]["id"] for grant in claim(terminal, "run")]
-    for run in runs:
-        terminal.run("submit", *table, stdin="id\na\nb\n", in_job=run)
+    runs = []
+    for day in (1, 2):
+        backfill(node, terminal, day, day)
+        [run] = claim(terminal, "run")
+        runs.append(run["job"]["id"])
+        run_table(terminal, "ab", "--prune", in_job=runs[-1])
+        node.administer("limit", "set", f"schedule.{terminal.name}", "2")
 
-    terminal.run("submit", *table, stdin="id\na\n", in_job=runs[0], exit_codes=(1, 4))
-    assert "backfill" in terminal.last_notes
-    assert "again" not in terminal.last_notes
+    run_table(terminal, "a", "--prune", in_job=runs[0])
+
+    assert [len(terminal.results("--group", f"{terminal.name}@{run}")) for run in runs] == [1, 2]
 
 
 def test_skip_run_waits_for_the_batch_but_not_for_its_failure_or_ungrouped_jobs(node, terminal):

@@ -1,8 +1,10 @@
 """Archiving changes no outcome, and a deleted or hidden input causes an error instead of a smaller result."""
 
+from contextlib import closing
+
 import pytest
 
-from chaos.harness.terminal import finish
+from chaos.harness.terminal import Terminal, finish
 
 
 @pytest.mark.parametrize("size", [3, 30])
@@ -41,6 +43,23 @@ def test_delete_of_group_includes_its_archived_jobs(terminal):
     terminal.run("archive", "--group", terminal.name, "--index", "1-2")
 
     assert "matched\t3" in terminal.run("delete", "--group", terminal.name)
+
+
+def test_cancel_of_group_takes_a_colleagues_jobs_only_if_named(node, terminal, tmp_path):
+    submit = ["submit", "--group", terminal.name, "--queue", terminal.name, "--", "true"]
+    terminal.run(*submit)
+
+    with closing(Terminal(node, tmp_path, node.token_file("operator", "operate"))) as operator:
+        operator.run("cancel", "--group", terminal.name, exit_codes=(2,))
+        assert f"{terminal.name}@user" in operator.last_notes
+
+        own = operator.run(*submit)
+        assert operator.run("list", "--group", terminal.name, "-o", "id") == own
+        assert "changed\t1" in operator.run("cancel", "--group", terminal.name)
+        assert terminal.run("list", "--group", terminal.name, "-o", "state") == "waiting\n"
+
+        operator.run("delete", "--group", f"{terminal.name}@user")
+        assert operator.run("list", "--queue", terminal.name, "-o", "id") == own
 
 
 def test_rerun_with_deleted_input_runs_but_cannot_read_its_inputs(terminal):

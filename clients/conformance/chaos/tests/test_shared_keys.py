@@ -115,24 +115,6 @@ def test_prune_in_own_group_keeps_the_rows_of_other_submitters(terminal):
     assert keys_in(terminal, terminal.name) == ["a", "a1", "b", "b1"]
 
 
-def test_merge_warns_until_samples_stop_displacing_each_others_rows(terminal):
-    group = f"{terminal.name}.parts"
-    warnings = []
-
-    for version, (pattern, flags) in enumerate([("part", []), ("part{}", ["--prune"])]):
-        ids = submit_table(terminal, terminal.name, {"a": version, "b": version})
-        grants = claim(terminal)
-        for name, sample in zip("ab", ids, strict=True):
-            submit_table(terminal, group, {pattern.format(name): name}, *flags, in_job=sample)
-        succeed(terminal, grants)
-
-        submit_merge(terminal, group)
-        warnings.append("does not receive everything" in terminal.last_notes)
-
-    assert warnings == [True, False]
-    assert keys_in(terminal, group) == ["parta", "partb"]
-
-
 def test_merge_receives_the_arrays_of_kept_and_new_samples(lifetime, verdict, repetitions):
     user = lifetime.user
     choices = lifetime.choices
@@ -151,17 +133,6 @@ def test_merge_receives_the_arrays_of_kept_and_new_samples(lifetime, verdict, re
         samples[choices.choice("abcdefgh")] = round_number + 1
         if round_number % ROUNDS == 1:
             lifetime.age()
-
-
-def test_merge_warns_if_a_new_batch_lacks_the_jobs_of_a_kept_sample(terminal):
-    group = f"{terminal.name}.parts"
-
-    for names in ("ab", "abc", "bc"):
-        fan_out(terminal, dict.fromkeys(names, 1), group, "--once")
-        submit_merge(terminal, group)
-        terminal.echo_queued_jobs()
-
-    assert "does not receive everything" in terminal.last_notes
 
 
 def test_plan_counts_the_jobs_that_leave_with_a_sample(terminal):

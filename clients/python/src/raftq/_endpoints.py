@@ -6,7 +6,7 @@ import functools
 import logging
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from ._codec.plain import json_copy
 from ._running_job import parent_header
@@ -15,6 +15,8 @@ from .errors import Aborted, ApiError
 from .spec import CallKey, serialize_spec, times_to_ms
 
 logger = logging.getLogger("raftq")
+
+T = TypeVar("T")
 
 
 # The server's limit for a long poll.
@@ -134,7 +136,8 @@ def settled(job_ids: Iterable[int], fields: Iterable[str], seconds: float) -> Re
 def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
     """Lists one page of jobs, along with the cursor for the next page."""
     wait_s = query.get("wait_ms", 0) / 1000
-    return get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **query}, wait_s)
+    request = get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **query}, wait_s)
+    return _in_run(request) if query.get("group") else request
 
 
 def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int, str | None]]:
@@ -143,7 +146,8 @@ def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int
     def read(response: Fields) -> tuple[int, str | None]:
         return sum(not row.get("missing") for row in response["jobs"]), response["next"]
 
-    return get("/v1/jobs", read, {**query, "fields": "id", "limit": PAGE, "after": after or query.get("after")})
+    request = get("/v1/jobs", read, {**query, "fields": "id", "limit": PAGE, "after": after or query.get("after")})
+    return _in_run(request) if query.get("group") else request
 
 
 def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fields]:
@@ -214,7 +218,8 @@ def bulk(action: str, select: Mapping[str, Any], after: str | None, totals: Bulk
         counts = (response["changed"], response["refused"], response.get("skipped_on_hold", 0))
         return BulkResult(*map(sum, zip(totals, counts))), response["next"]
 
-    return write("POST", "/v1/jobs/bulk", {"do": action, "select": select, "after": after}, read)
+    request = write("POST", "/v1/jobs/bulk", {"do": action, "select": select, "after": after}, read)
+    return _in_run(request) if select.get("group") else request
 
 
 def kick_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
@@ -280,7 +285,7 @@ def root_causes(job_id: int) -> Request[list[Fields]]:
 def group(name: str, seconds: float = 0) -> Request[Fields]:
     """Fetches a group, after waiting up to `seconds` for the group to settle."""
     wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))
-    return get(f"/v1/groups/{segment(name)}", identity, {"wait_ms": wait_ms or None}, wait_ms / 1000)
+    return _in_run(get(f"/v1/groups/{segment(name)}", identity, {"wait_ms": wait_ms or None}, wait_ms / 1000))
 
 
 def start_batch(name: str) -> Request[Fields]:
@@ -294,11 +299,17 @@ def start_batch_if_absent(name: str) -> Request[Fields]:
 
 def blocked_members(name: str) -> Request[Fields]:
     """Lists as many as `settled` can take."""
-    return get("/v1/jobs", identity, {"group": name, "members": "batch", "status": "blocked", "fields": "id", "limit": 500})
+    query = {"group": name, "members": "batch", "status": "blocked", "fields": "id", "limit": 500}
+    return _in_run(get("/v1/jobs", identity, query))
 
 
 def group_results(name: str, after: str | None) -> Request[Fields]:
-    return get(f"/v1/groups/{segment(name)}/results", identity, {"after": after})
+    return _in_run(get(f"/v1/groups/{segment(name)}/results", identity, {"after": after}))
+
+
+def _in_run(request: Request[T]) -> Request[T]:
+    """In a run of a schedule, a group's name means that run's batch."""
+    return request._replace(headers=parent_header(is_submission=False))
 
 
 def groups(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:

@@ -102,10 +102,10 @@ def _export(variables: Mapping[str, str | None]) -> dict[str, str | None]:
     return previous
 
 
-def parent_header() -> str:
+def parent_header(*, is_submission: bool = True) -> str:
     """Returns the header line that names the current handler's job, or else the job that runs in this process."""
     handled_job = running_job.get() or _process.sole
-    if handled_job is None and _process.scheduled and not _process.has_warned:
+    if is_submission and handled_job is None and _process.scheduled and not _process.has_warned:
         _process.has_warned = True
         log.warning(
             "a thread outside any job has submitted jobs while a schedule's job was running, so that run's outcome omits "
@@ -114,7 +114,7 @@ def parent_header() -> str:
         )
 
     job_id = str(handled_job or os.environ.get(JOB_VARIABLE, ""))
-    if not job_id and os.environ.get(TIME_VARIABLE):
+    if is_submission and not job_id and os.environ.get(TIME_VARIABLE):
         raise ValueError(
             f"cannot submit: {TIME_VARIABLE} is set without {JOB_VARIABLE}, so the jobs would belong to no run; pass the ID of "
             f"the running job in {JOB_VARIABLE}, or use `raftq schedule backfill`"

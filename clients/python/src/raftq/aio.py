@@ -230,8 +230,9 @@ class Client(PicklableClient):
         array = JobArray(specs, group)
         jobs = [job for batch in array.batches() for job in await self.submit_all(batch)]
         if not jobs:
-            await self.call(endpoints.start_batch_if_absent(array.group))
-        return Group(self, array.group, jobs=jobs)
+            for name in {array.group, array.own_group}:
+                await self.call(endpoints.start_batch_if_absent(name))
+        return Group(self, array.group, jobs=jobs)._covering(array)  # noqa: SLF001
 
     async def send_signal(
         self, unique: str, name: str, value: Any = None, *, key: str | None = None, submit: Spec | None = None

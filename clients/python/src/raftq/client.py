@@ -271,8 +271,9 @@ class Client(BaseClient, PicklableClient):
         array = JobArray(specs, group)
         jobs = [job for batch in array.batches() for job in self.submit_all(batch)]
         if not jobs:
-            self.call(endpoints.start_batch_if_absent(array.group))
-        return Group(self, array.group, jobs=jobs)
+            for name in {array.group, array.own_group}:
+                self.call(endpoints.start_batch_if_absent(name))
+        return Group(self, array.group, jobs=jobs)._covering(array)  # noqa: SLF001
 
     def send_signal(
         self, unique: str, name: str, value: Any = None, *, key: str | None = None, submit: Spec | None = None

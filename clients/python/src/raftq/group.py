@@ -35,6 +35,8 @@ else:
 JOBS_PER_REQUEST = 10_000
 # The delay between checks while all members wait for other jobs, because a long poll returns immediately in that state.
 BLOCKED_POLL_S = 0.5
+# Starts the name of a group that has only the jobs of one submission. The server omits such groups from its list.
+SUBMISSION_GROUP_PREFIX = "raftq.map."
 
 Counts = dict[Literal["waiting", "running", "succeeded", "failed", "on_hold", "canceled"], int]
 
@@ -47,6 +49,8 @@ class GroupFields:
 
     def __init__(self, name: str, fields: dict[str, Any] | None = None) -> None:
         self.name = name
+        #: The group that has exactly the jobs that the handle covers.
+        self._covered = name
         #: The group's fields, including `total`, `progress` and `eta_ms`; see docs/reference/http-api.md.
         self.fields: dict[str, Any] = fields or {}
 
@@ -67,11 +71,19 @@ class GroupFields:
     def dependency(self, *outcomes: Final | Literal["any"]) -> Depends:
         """Returns an entry for `depends` that accepts these outcomes. Only a member of the group can omit them."""
         statuses = ["success", "error", "canceled"] if "any" in outcomes else list(outcomes)
-        return [f"group:{self.name}", statuses or None]
+        return [f"group:{self._covered}", statuses] if statuses else [f"group:{self.name}", None]
 
     def __repr__(self) -> str:
         outcome = self.fields.get("outcome")
         return f"<group {self.name} {outcome}>" if outcome else f"<group {self.name}>"
+
+    def _covering(self, array: JobArray) -> Self:
+        """Limits the handle to the jobs of this submission."""
+        self._covered = array.own_group
+        return self
+
+    def _store(self, fields: dict[str, Any]) -> None:
+        self.fields = {**fields, "name": self.name}
 
     def _has_fields(self) -> bool:
         """Fetches the fields if they are missing and that is possible without awaiting. Returns whether they are present."""
@@ -144,7 +156,7 @@ class Group(GroupFields, Generic[R]):
     def refresh(self) -> Self:
         """Reloads all fields. Raises `NotFound` if the group has no jobs."""
         with self._allowing_empty():
-            self.fields = self._client.call(endpoints.group(self.name))
+            self._store(self._client.call(endpoints.group(self._covered)))
         return self
 
     # fmt: on
@@ -171,7 +183,7 @@ class AsyncGroup(GroupFields):
     async def refresh(self) -> Self:
         """Reloads all fields. Raises `NotFound` if the group has no jobs."""
         with self._allowing_empty():
-            self.fields = await self._client.call(endpoints.group(self.name))
+            self._store(await self._client.call(endpoints.group(self._covered)))
         return self
 
     async def wait(self, timeout: float | None = None) -> Self:
@@ -271,7 +283,7 @@ class GroupWaiter:
     def call(self) -> Request[dict[str, Any]]:
         """Returns the next request. The first request doesn't wait."""
         wait_s = min(self._end - now(), JobWaiter.POLL_S) if self._has_checked else 0
-        return self._probe or endpoints.group(self._group.name, wait_s)
+        return self._probe or endpoints.group(self._group._covered, wait_s)  # noqa: SLF001
 
     def ended(self, fields: dict[str, Any]) -> bool:
         """Returns whether the group has succeeded. Raises `GroupFailed` or `TimeoutError` if the wait is over otherwise."""
@@ -280,19 +292,19 @@ class GroupWaiter:
             return False
 
         group = self._group
-        group.fields = fields
+        group._store(fields)  # noqa: SLF001
         self._has_checked = True
 
         if group.outcome == "success":
             return True
         if group.outcome is not None or (fields["settled"] and group.counts["on_hold"]):
-            raise GroupFailed(group.name, fields)
+            raise GroupFailed(group.name, group.fields)
         if now() >= self._end:
             waiting = group.counts["waiting"]
             running = group.counts["running"]
             raise TimeoutError(f"group {group.name} has {waiting} waiting and {running} running jobs after {self._timeout} s")
 
-        self._probe = endpoints.blocked_members(group.name) if fields["settled"] else None
+        self._probe = endpoints.blocked_members(group._covered) if fields["settled"] else None  # noqa: SLF001
         return False
 
     def _continue_probe(self, page: dict[str, Any]) -> Request[dict[str, Any]] | None:
@@ -314,7 +326,10 @@ class JobArray:
         """The default group is the first group of the first spec, or else a generated name."""
         self._specs = list(specs)
         declared = self._specs[0].get("groups") if self._specs else None
-        self.group: str = group or next(iter(declared or ()), f"array-{uuid.uuid4().hex[:8]}")
+        named = group or next(iter(declared or ()), None)
+        self.group: str = named or f"array-{uuid.uuid4().hex[:8]}"
+        #: The group that has only these jobs, because a reused name includes its earlier jobs.
+        self.own_group = f"{SUBMISSION_GROUP_PREFIX}{uuid.uuid4().hex}" if named else self.group
 
     def batches(self) -> Iterator[list[Spec]]:
         """Yields the specs of each request."""
@@ -322,7 +337,8 @@ class JobArray:
             yield [self._in_group(spec) for spec in self._specs[start : start + JOBS_PER_REQUEST]]
 
     def _in_group(self, spec: Mapping[str, Any]) -> Spec:
-        return cast("Spec", {**spec, "groups": list(dict.fromkeys([*(spec.get("groups") or ()), self.group]))})
+        groups = dict.fromkeys([*(spec.get("groups") or ()), self.group, self.own_group])
+        return cast("Spec", {**spec, "groups": list(groups)})
 
 
 def array_specs(spec: Mapping[str, Any], indexes: Iterable[int]) -> list[dict[str, Any]]:

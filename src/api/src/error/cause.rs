@@ -109,6 +109,8 @@ impl CauseDetails {
             | StateCause::NoStep { name }
             | StateCause::NoUniqueJob { name }
             | StateCause::NoBatch { group: name }
+            | StateCause::AmbiguousCallback { group: name, .. }
+            | StateCause::SeveralRuns { group: name }
             | StateCause::TokenExists { name }
             | StateCause::TokenRevoked { name }
             | StateCause::TokenStillValid { name }

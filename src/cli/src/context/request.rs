@@ -11,7 +11,7 @@ use raftq_client::{Call, EndpointCall};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{CliContext, running_job};
+use super::CliContext;
 use crate::{
     error::CliError,
     requests::{decoded::Decoded, job_json::JobJson},
@@ -31,8 +31,6 @@ impl CliContext {
         if E::ROUTE.method != Method::Get {
             return Request { context: self, call };
         }
-        // A run of a schedule reads its own batches, even if a later run has started.
-        let call = call.map_call(|call| call.sent_by_job(running_job()));
         Request { context: self, call: if self.local { call.local() } else { call } }
     }
 

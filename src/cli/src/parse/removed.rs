@@ -39,7 +39,7 @@ const REMOVED: &[(&str, Spelling, &str)] = &[
     ("workers", Flag("--forget"), "use `raftq worker evict ID`"),
     ("node", Flag("--output-days"), "output lasts as long as its job, so use `raftq policy --delete-after`"),
     ("stats", Flag("--forget"), "use --reset"),
-    ("groups", Flag("--reset"), "use `raftq group reset NAME`"),
+    ("groups", Flag("--reset"), "use `raftq group new-batch NAME`"),
     ("groups", Flag("--new-batch"), "use `raftq group new-batch NAME`"),
     ("policy", Flag("--bury-impossible"), "use --hold-impossible"),
     ("policy", Flag("--on-failure"), "use --on-failure-run"),

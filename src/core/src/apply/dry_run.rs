@@ -26,7 +26,7 @@ use crate::{
         view::{NOTHING_PREDICTED, PredictedChanges, RequestView},
     },
     query::resubmitted_list::LineOutcome,
-    rows::RowReader,
+    rows::{RowReader, batches::read_memberships},
     state::State,
 };
 
@@ -156,6 +156,7 @@ impl DryRun {
     fn record_retry(&mut self, view: RequestView, id: JobId) {
         let spec = view.spec(id).expect("each job has a spec");
         self.predicted.groups.extend(spec.groups.iter().cloned());
+        self.predicted.batches.extend(read_memberships(view.rows, id).iter().map(|place| place.batch));
         self.predicted.revived += u64::from(view.live_job(id).is_none());
         self.record_key(spec.unique.clone(), id);
     }

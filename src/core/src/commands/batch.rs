@@ -14,7 +14,6 @@ use raftq_types::{
 use crate::{
     commands::{cancel, kick, run_job_unit},
     context::{ApplyContext, batches::DisplacedJob},
-    rows::keys,
 };
 
 const REMOVED_REASON: &str = "its list was submitted again without this job";
@@ -39,7 +38,7 @@ pub fn start(
 fn lacks_batch(context: &ApplyContext, group: &Arc<str>) -> bool {
     let owner = context.state.batch_owner(Some(&context.principal));
     context.state.rules().groups_must_exist
-        && context.read(keys::CurrentBatch(group.clone(), owner.into())).is_none()
+        && context.state.batch_by_hand(context.rows, group, owner).is_none_or(|batch| batch.is_reset)
         && context.state.group_totals(context.rows, group).is_none()
 }
 
@@ -66,13 +65,15 @@ pub fn replace(
     if let Err(refusal) = checked {
         return CommandResponse::Refused(refusal);
     }
-    let results = replacements
-        .iter()
-        .map(|replacement| run_job_unit(context, |context| replace_one(context, group, sender, *replacement)));
-    let response = CommandResponse::Jobs(results.collect());
+    context.in_run_of(sender, group, |context| {
+        let results = replacements
+            .iter()
+            .map(|replacement| run_job_unit(context, |context| replace_one(context, group, sender, *replacement)));
+        let response = CommandResponse::Jobs(results.collect());
 
-    context.recheck_outdated_callbacks(group);
-    response
+        context.recheck_outdated_callbacks(group);
+        response
+    })
 }
 
 /// Lets some descendants follow their parent, and cancels those that have left. Returns false if there is no such work.

@@ -283,7 +283,7 @@ fn refreshed_deps(view: RequestView, job: &Job) -> Box<[Dependency]> {
 
         let outcome = match dep.group_position() {
             _ if (dep.op as usize) < job.current() => return Some(*dep),
-            Some(position) if view.predicted.groups.contains(&groups[&position]) => None,
+            Some(position) if view.predicts_retry_in(&groups[&position], job.id) => None,
             None if view.predicted.jobs.contains(&dep.on) => None,
             Some(position) => depend::group_outcome(view, &groups[&position], job.id, &spec, dep.accept),
             None if view.live_job(dep.on).is_some() => depend::known_outcome(view, dep.on, dep.accept),

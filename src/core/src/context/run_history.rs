@@ -118,7 +118,9 @@ impl ApplyContext<'_> {
             let Some(mut record) = self.read(keys::RunRecord(run.job)).filter(|record| !record.is_reported) else {
                 continue;
             };
-            if self.state.rules().runs_own_jobs && self.ignores_failure(membership.batch, job) {
+            // The schedule's own job has its own notification.
+            let is_own_job = || self.state.rules().explicit_batches && self.follow_continuations(run.job) == job;
+            if is_own_job() || self.state.rules().runs_own_jobs && self.ignores_failure(membership.batch, job) {
                 continue;
             }
 
@@ -160,6 +162,7 @@ impl ApplyContext<'_> {
         history.unknown_through = history.unknown_through.max(slot);
         history.recent.retain(|(_, other)| *other != job);
         self.delete_run(name, job);
+        self.retire_run_batches(job);
     }
 
     fn delete_discarded_runs(&mut self, limit: usize) {

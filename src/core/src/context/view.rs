@@ -36,6 +36,8 @@ pub struct PredictedChanges {
     pub jobs: BTreeSet<JobId>,
     /// The groups of the jobs that would be retried.
     pub groups: BTreeSet<Arc<str>>,
+    /// Their batches.
+    pub batches: BTreeSet<u64>,
     /// The unique keys that those jobs would take.
     pub keys: BTreeMap<Arc<str>, JobId>,
     /// How many of those jobs have finished, and would be live again.
@@ -43,10 +45,25 @@ pub struct PredictedChanges {
 }
 
 /// While an entry is applied, the state itself shows the earlier changes.
-pub static NOTHING_PREDICTED: PredictedChanges =
-    PredictedChanges { jobs: BTreeSet::new(), groups: BTreeSet::new(), keys: BTreeMap::new(), revived: 0 };
+pub static NOTHING_PREDICTED: PredictedChanges = PredictedChanges {
+    jobs: BTreeSet::new(),
+    groups: BTreeSet::new(),
+    batches: BTreeSet::new(),
+    keys: BTreeMap::new(),
+    revived: 0,
+};
 
 impl<'a> RequestView<'a> {
+    /// Returns whether a dry run has retried a member of the batches that a job's dependency on the group is bound to.
+    pub fn predicts_retry_in(self, group: &Arc<str>, callback: JobId) -> bool {
+        if !self.predicted.groups.contains(group) {
+            return false;
+        }
+        let mut bound = self.state.bindings(self.rows, callback);
+        bound.retain(|(other, _)| other == group);
+        bound.is_empty() || bound.iter().any(|(_, batch)| self.predicted.batches.contains(batch))
+    }
+
     /// Reads a row, including the changes that are not stored yet, and charges the read to the budget.
     pub fn read<K: TypedKey>(self, key: K) -> Option<K::Value> {
         self.state.changes.read(self.rows, key)

@@ -8,7 +8,7 @@
 //!
 //! | Module | Contains | Runs |
 //! |---|---|---|
-//! | [`replay`] | The behavior that later levels replaced | Only for entries of levels that no node serves |
+//! | [`replay`] | The behavior that later levels replaced | Only for entries of older levels |
 //! | [`rows`] | Converters for the rows of those levels | At every level, until the old rows are gone |
 //!
 //! A difference of a line or two stays in the command itself, behind a check of its rule.

@@ -1,4 +1,4 @@
-//! Decides which batches a group's name means to a user.
+//! Lists and counts the members of batches.
 
 use std::{borrow::Cow, collections::BTreeSet, sync::Arc};
 
@@ -25,6 +25,7 @@ pub struct ResultMembers {
     /// The number of members that were deleted.
     pub deleted: u64,
     group: Arc<str>,
+    /// Sorted, because a group can have a batch for each of many runs.
     batches: Vec<BatchId>,
     /// The values in the rows of the members that finished before feature level 12.
     counted_in: Vec<Index>,
@@ -59,6 +60,14 @@ impl ResultMembers {
         ids.into_iter().take(limit).collect()
     }
 
+    pub fn group(&self) -> &Arc<str> {
+        &self.group
+    }
+
+    pub fn has_batch(&self, batch: BatchId) -> bool {
+        self.batches.binary_search(&batch).is_ok()
+    }
+
     /// Returns the batches whose guests are among the candidates.
     pub fn batches(&self) -> &[BatchId] {
         &self.batches
@@ -67,7 +76,7 @@ impl ResultMembers {
     /// Like [`Self::contains`], but also accepts the members that have no result, such as callbacks.
     pub fn lists(&self, rows: &dyn RowReader, job: &Job) -> bool {
         let is_current = |membership: &Membership| {
-            self.batches.contains(&membership.batch) && membership.is_in_group() && !membership.is_superseded(job)
+            self.has_batch(membership.batch) && membership.is_in_group() && !membership.is_superseded(job)
         };
         read_memberships(rows, job.id).iter().any(is_current) || self.contains(rows, job.id, !job.status().is_final())
     }
@@ -83,7 +92,7 @@ impl ResultMembers {
         let is_member = memberships.iter().any(|membership| {
             membership.is_counted()
                 && membership.has_result()
-                && self.batches.contains(&membership.batch)
+                && self.has_batch(membership.batch)
                 && membership.rank(id) < self.end
         });
         let is_legacy_member = || match rows.read(keys::Group(self.group.clone(), id)) {
@@ -97,19 +106,7 @@ impl ResultMembers {
 impl State {
     /// Returns the members of the batches that the group's name means to `user`.
     pub fn group_members(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> ResultMembers {
-        self.result_members(rows, group, &self.batches_for(rows, group, user), JobId(u64::MAX))
-    }
-
-    /// Returns the members of the batch that the run with job `run` has started for the user, if there is one.
-    pub fn run_members(
-        &self,
-        rows: &dyn RowReader,
-        group: &Arc<str>,
-        run: JobId,
-        user: Option<&str>,
-    ) -> Option<ResultMembers> {
-        let batch = self.run_batch(rows, run, group, self.batch_owner(user))?;
-        Some(self.result_members(rows, group, &[batch], JobId(u64::MAX)))
+        self.named_group(rows, group, user, None).members(self, rows)
     }
 
     pub(crate) fn run_batch(&self, rows: &dyn RowReader, run: JobId, group: &Arc<str>, owner: &str) -> Option<Batch> {
@@ -141,7 +138,7 @@ impl State {
             first: batches.iter().map(|batch| batch.first_member).min().unwrap_or_default(),
             deleted: batches.iter().filter(has_gaps).map(|batch| batch.deleted).sum(),
             group: group.clone(),
-            batches: batches.iter().map(|batch| batch.id).collect(),
+            batches: batches.iter().map(|batch| batch.id).collect::<BTreeSet<_>>().into_iter().collect(),
             counted_in: legacy.chain(self.group_totals(rows, group).map(|totals| totals.batch)).collect(),
             end,
         }
@@ -160,48 +157,8 @@ impl State {
         if bound.is_empty() { self.batches_for(rows, group, user) } else { bound }
     }
 
-    /// Returns whether job `id` receives the jobs of other users in addition to the members of the user's own batch.
-    pub fn awaits_other_users(&self, rows: &dyn RowReader, group: &Arc<str>, id: JobId, user: &str) -> bool {
-        let owner = self.batch_owner(Some(user));
-        if owner == SHARED_OWNER {
-            return false;
-        }
-
-        let mut batches = self.awaited_batches(rows, group, id, Some(user));
-        batches.retain(|batch| batch.last_member.is_some() && *batch.owner != *SHARED_OWNER);
-        batches.len() > 1 && batches.iter().any(|batch| *batch.owner == *owner)
-    }
-
     pub(crate) fn bindings(&self, rows: &dyn RowReader, id: JobId) -> Vec<(Arc<str>, BatchId)> {
         self.changes.read(rows, keys::AwaitedBatches(id)).unwrap_or_default()
-    }
-
-    /// Returns the user's own batch, and the batches of the users who may change its jobs. For a user without members,
-    /// returns the batches of all users, so that hiding members never satisfies a dependency.
-    pub(crate) fn batches_for(&self, rows: &dyn RowReader, group: &Arc<str>, user: Option<&str>) -> Vec<Batch> {
-        let mut batches = self.current_batches(rows, group);
-        let owner = self.batch_owner(user);
-        let has_members = |batch: &&Batch| batch.last_member.is_some() && !self.is_hidden_from_owner(batch);
-        let own = batches.iter().filter(has_members).find(|batch| owner != SHARED_OWNER && *batch.owner == *owner);
-        match own.cloned() {
-            Some(own) => batches.retain(|batch| {
-                batch.id == own.id || (!batch.is_outdated && self.may_change_batch(&batch.owner, &own))
-            }),
-            None => batches.retain(|batch| !batch.is_outdated),
-        }
-        batches
-    }
-
-    /// Before feature level 15, an outdated batch stopped being its owner's after some idle hours, and the group's name
-    /// then meant the batch of another user.
-    fn is_hidden_from_owner(&self, batch: &Batch) -> bool {
-        !self.rules().ids_name_current_jobs && batch.is_outdated && batch.is_idle(self.position().clocks.wall)
-    }
-
-    /// Returns the newest batch of each user in the group.
-    pub(crate) fn current_batches(&self, rows: &dyn RowReader, group: &Arc<str>) -> Vec<Batch> {
-        let ids = self.changes.scan_prefix(rows, keys::CurrentBatch(group.clone(), Arc::default())).map_all(|_, id| id);
-        ids.into_iter().map(|id| self.batch(rows, id)).collect()
     }
 
     pub(crate) fn batch(&self, rows: &dyn RowReader, id: BatchId) -> Batch {
@@ -244,12 +201,12 @@ impl State {
             return;
         }
 
+        let ids: BTreeSet<BatchId> = batches.iter().map(|batch| batch.id).collect();
         let guests = batches.iter().flat_map(|batch| read_guests(&self.changes, rows, batch.id, JobId(0), usize::MAX));
         for id in guests.collect::<BTreeSet<JobId>>() {
             let Some((job, memberships)) = self.read_member(rows, id) else { continue };
             let counted = memberships.iter().filter(|membership| membership.is_counted() && membership.is_in_group());
-            let copies =
-                counted.filter(|membership| batches.iter().any(|batch| batch.id == membership.batch)).count() as u64;
+            let copies = counted.filter(|membership| ids.contains(&membership.batch)).count() as u64;
             if copies > 1 && in_scope(&job.shape.queue) {
                 counts.update(&job, |count| *count -= copies - 1);
             }
@@ -292,7 +249,7 @@ impl State {
     }
 
     /// Counts the batch's members in the queues that `in_scope` accepts.
-    pub(crate) fn batch_counts(&self, batch: &Batch, in_scope: impl Fn(&str) -> bool) -> GroupCounts {
+    pub fn batch_counts(&self, batch: &Batch, in_scope: impl Fn(&str) -> bool) -> GroupCounts {
         let mut counts = GroupCounts::default();
         let live = self.dependencies.batches.live_counts(batch.id);
         live.filter(|(queue, _)| in_scope(queue)).for_each(|(_, live)| counts.add_live(live));

@@ -9,6 +9,7 @@ use raftq_types::{
 
 pub use crate::state::group_counts::GroupCounts;
 use crate::{
+    query::group_names::NamedGroup,
     rows::{
         GroupTotals, RowReader, Scan, ScanKey, TypedKey,
         batches::{Batch, BatchId, Membership},
@@ -44,8 +45,7 @@ impl State {
         self.group_for(rows, name, None, in_scope)
     }
 
-    /// Summarizes the batches that the group's name means to `user`. Counts only the members in the queues that
-    /// `in_scope` accepts, and returns `None` if there are none, unless the batch was declared and is still empty.
+    /// Like [`Self::summarize_group`], for what the name means to `user` outside a run.
     pub fn group_for(
         &self,
         rows: &dyn RowReader,
@@ -53,9 +53,19 @@ impl State {
         user: Option<&str>,
         in_scope: impl Fn(&str) -> bool,
     ) -> Option<GroupSummary> {
-        let name = Arc::from(name);
+        self.summarize_group(rows, &self.named_group(rows, name, user, None), in_scope)
+    }
+
+    /// Counts only the members in the queues that `in_scope` accepts, and returns `None` if there are none, unless the
+    /// batch was declared and is still empty.
+    pub fn summarize_group(
+        &self,
+        rows: &dyn RowReader,
+        named: &NamedGroup,
+        in_scope: impl Fn(&str) -> bool,
+    ) -> Option<GroupSummary> {
+        let NamedGroup { group: name, batches, .. } = named;
         let has_jobs = |summary: &GroupSummary| summary.counts.total() > 0;
-        let batches = self.batches_for(rows, &name, user);
         let is_declared_empty = |batch: &Batch| {
             self.batch_counts(batch, |_| true).total() == 0
                 && self.changes.read(rows, keys::DeclaredBatch(batch.id)).is_some()
@@ -64,27 +74,15 @@ impl State {
             return Some(GroupSummary::default());
         }
 
-        Some(self.summarize(rows, &batches, &in_scope)).filter(has_jobs).or_else(|| {
-            // A newer batch that is out of scope must not hide an older batch that is in scope.
-            let summary = match &*self.current_batches(rows, &name) {
-                [] => self.legacy_group(rows, &name, &in_scope),
+        Some(self.summarize(rows, batches, &in_scope)).filter(has_jobs).or_else(|| {
+            // Before feature level 16, a newer batch that is out of scope must not hide an older batch that is in scope.
+            let summary = match &*self.current_batches(rows, name) {
+                [] => self.legacy_group(rows, name, &in_scope),
+                _ if self.rules().explicit_batches => return None,
                 batches => self.summarize(rows, batches, &in_scope),
             };
             Some(summary).filter(has_jobs)
         })
-    }
-
-    /// Summarizes the batch that the run with job `run` has started for the user, if there is one.
-    pub fn group_of_run(
-        &self,
-        rows: &dyn RowReader,
-        name: &str,
-        run: JobId,
-        user: Option<&str>,
-        in_scope: impl Fn(&str) -> bool,
-    ) -> Option<GroupSummary> {
-        let batch = self.run_batch(rows, run, &name.into(), self.batch_owner(user))?;
-        Some(self.summarize(rows, &[batch], in_scope))
     }
 
     /// Returns a member in scope that is ready, delayed or running, and so keeps these batches from settling.

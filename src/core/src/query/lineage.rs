@@ -3,14 +3,12 @@
 //! A job without a key passes its own lineage on. A script therefore behaves alike whether a user runs it in a terminal or
 //! submits it as a job.
 
-use std::sync::Arc;
-
 use raftq_types::ids::JobId;
 
 use crate::{
     rows::{
         RowReader, TypedRows,
-        batches::{BatchOwners, KeyedAncestor, Lineage, Membership, ScheduleRun, Standing},
+        batches::{KeyedAncestor, Lineage, Membership, ScheduleRun, Standing},
         keys, workflow,
     },
     state::State,
@@ -43,26 +41,6 @@ pub fn owned_jobs(rows: &dyn RowReader, owner: JobId, limit: usize) -> Vec<JobId
 }
 
 impl State {
-    /// Describes the user's batch that this callback waits for, without the owners that were replaced or pruned.
-    pub fn awaited_owners(
-        &self,
-        rows: &dyn RowReader,
-        group: &Arc<str>,
-        callback: JobId,
-        user: &str,
-    ) -> Option<BatchOwners> {
-        let batches = self.awaited_batches(rows, group, callback, Some(user));
-        let batch = batches.iter().find(|batch| *batch.owner == *self.batch_owner(Some(user)))?;
-
-        let mut owners = self.changes.read(rows, keys::BatchOwners(batch.id))?;
-        for owner in
-            [&mut owners.first, &mut owners.last, &mut owners.unrelated].into_iter().chain(&mut owners.overridden)
-        {
-            owner.take_if(|id| !self.is_current_owner(rows, *id));
-        }
-        Some(owners)
-    }
-
     /// Returns whether the chain that starts with this job exists, and was neither replaced nor pruned.
     pub(crate) fn is_current_owner(&self, rows: &dyn RowReader, first: JobId) -> bool {
         self.live_or_finished(rows, first).is_some() && !self.is_abandoned(rows, self.follow_continuations(rows, first))

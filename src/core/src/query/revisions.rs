@@ -16,7 +16,7 @@ use crate::{
     query::batches::ResultMembers,
     rows::{
         RowChanges, RowReader,
-        batches::{Batch, BatchId, Lineage, Membership, ScheduleRun, Standing},
+        batches::{Batch, BatchId, Lineage, Membership, Standing},
         keys,
     },
     state::State,
@@ -82,10 +82,6 @@ pub struct TableBatch {
     pub members: u64,
     /// Lists those members.
     pub listed: ResultMembers,
-    /// Whether keyed jobs have submitted some of them.
-    pub has_owners: bool,
-    /// The run that the batch belongs to, if the table is submitted from outside that run.
-    pub other_run: Option<ScheduleRun>,
 }
 
 impl TableBatch {
@@ -131,21 +127,12 @@ impl State {
 
         let batch = match &lineage.run {
             Some(run) => self.run_batch(rows, run.job, group, &owner),
-            None => {
-                self.changes.read(rows, keys::CurrentBatch(group.clone(), owner.clone())).map(|id| self.batch(rows, id))
-            }
+            None => self.batch_by_hand(rows, group, &owner),
         };
 
         let members = batch.as_ref().map_or(0, |batch| self.batch_counts(batch, |_| true).total());
         let listed = self.result_members(rows, group, batch.as_slice(), JobId(u64::MAX));
-        let has_owners =
-            batch.as_ref().is_some_and(|batch| self.changes.read(rows, keys::BatchOwners(batch.id)).is_some());
-
-        // The jobs that a member submits join its batch, even if that member is too old to have a lineage.
-        let is_sent_by_member = |batch: BatchId| sender.is_some_and(|id| self.membership(rows, id, batch).is_some());
-        let other_batch = batch.as_ref().filter(|batch| lineage.run.is_none() && !is_sent_by_member(batch.id));
-        let other_run = other_batch.and_then(|batch| self.changes.read(rows, keys::DeclaredBatch(batch.id)).flatten());
-        TableBatch { owner, lineage, batch, members, listed, has_owners, other_run }
+        TableBatch { owner, lineage, batch, members, listed }
     }
 }
 

@@ -1,12 +1,12 @@
-//! The stored form of batches (docs/reference/batches.md). A batch is one run of a group by one user.
+//! The stored form of batches (docs/reference/batches.md). A batch is one round of a group by one user or run.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
+    codec::extension::extended_layout,
     id_bitmap,
     ids::{Index, JobId, WallMs},
     job::{Job, Status},
-    limits,
     totals::Ends,
 };
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,13 @@ pub const SHARED_OWNER: &str = "";
 /// The group of the batch in which a run of a schedule counts the jobs that none of its other batches has.
 pub const NO_GROUP: &str = "";
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// Starts the name under which a run's batch is current. It sorts after every user's name.
+pub const RUN_KEY_PREFIX: &str = "\u{10FFFF}";
+
+/// Starts the name of a group that a client adds to the jobs of one submission, so that its handle covers exactly those.
+pub const SUBMISSION_GROUP_PREFIX: &str = "raftq.map.";
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Batch {
     pub id: BatchId,
     pub group: Arc<str>,
@@ -36,16 +42,15 @@ pub struct Batch {
     pub last_finished_at: WallMs,
     /// No member has a lower ID.
     pub first_member: JobId,
-    /// The newest member that is neither a callback nor a descendant. A resubmitted member counts as the newest job
-    /// at that time, so that only a later callback ends the batch.
+    /// The newest member that is neither a callback nor a descendant.
     pub last_member: Option<JobId>,
-    /// Whether a callback has received the outcome of all members, or a user has ended the batch.
+    /// Whether a callback has received the outcome, or the batch was reset.
     pub has_ended: bool,
-    /// Whether a user has ended the batch. Even a resubmitted job that has succeeded then starts a new batch.
+    /// Whether a user has ended the batch before feature level 16, so that the next job starts a new batch.
     pub is_reset: bool,
-    /// Whether a newer batch of the group started after this batch was over. Only the owner still sees this batch.
+    /// Whether only the owner sees this batch. Ignored since feature level 16.
     pub is_outdated: bool,
-    /// Whether another batch is the owner's current batch in the group.
+    /// Whether the batch is no longer the current batch of its user or run.
     pub is_replaced: bool,
     /// The number of deleted members whose results would otherwise be listed, and their lowest rank.
     pub deleted: u64,
@@ -55,7 +60,18 @@ pub struct Batch {
     /// The time in the key of the batch's [`keys::BatchExpiry`] row.
     pub expires_at: Option<WallMs>,
     pub legacy: Option<LegacyMembers>,
+    /// The newest callback that has received the outcome. Requires feature level 16, as do the next two fields.
+    pub last_callback: Option<JobId>,
+    /// Whether jobs without a key have joined since.
+    pub is_ambiguous: bool,
+    /// For the batch of a run, the name that takes the owner's place in its [`keys::CurrentBatch`] row.
+    pub run_key: Option<Arc<str>>,
 }
+
+extended_layout!(Batch {
+    id, group, owner, finished, failures, started_at, last_finished_at, first_member, last_member, has_ended, is_reset,
+    is_outdated, is_replaced, deleted, first_deleted, references, expires_at, [legacy]
+} adds { (last_callback, is_ambiguous, run_key) });
 
 /// The members that finished before feature level 12, and that have no [`Membership`] yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,8 +146,7 @@ pub struct Lineage {
     pub is_pruned: bool,
 }
 
-/// Some of the keyed jobs that have submitted members of a batch. A warning needs only examples, and a full list would
-/// have no bound. Requires feature level 15.
+/// Some of the keyed jobs that have submitted members of a batch. Only feature level 15 writes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BatchOwners {
     pub first: Option<JobId>,
@@ -160,6 +175,18 @@ pub struct KeyedAncestor {
     pub key: Arc<str>,
 }
 
+impl ScheduleRun {
+    /// A backfill has the key of the run that it repeats. A run without a scheduled time has its own.
+    pub fn key(&self, slot: Option<WallMs>, owner: &str) -> Arc<str> {
+        let time = slot.map_or_else(|| format!("job {}", self.job), |slot| slot.0.to_string());
+        format!("{}{time}\n{owner}", Self::key_prefix(&self.schedule)).into()
+    }
+
+    pub fn key_prefix(schedule: &str) -> String {
+        format!("{RUN_KEY_PREFIX}{schedule}\n")
+    }
+}
+
 impl Lineage {
     pub fn owner_key(&self) -> Option<&str> {
         self.owner.as_ref().map(|owner| &*owner.key)
@@ -186,8 +213,12 @@ impl Lineage {
 }
 
 impl Batch {
-    pub fn is_idle(&self, now: WallMs) -> bool {
-        now.0.saturating_sub(self.last_finished_at.0) >= limits::GROUP_IDLE_MS
+    pub fn current_key(&self) -> keys::CurrentBatch {
+        keys::CurrentBatch(self.group.clone(), self.run_key.as_ref().unwrap_or(&self.owner).clone())
+    }
+
+    pub fn has_had_callback(&self) -> bool {
+        self.has_ended && !self.is_reset
     }
 
     pub fn legacy_ends(&self) -> Ends {

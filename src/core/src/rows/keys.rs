@@ -127,7 +127,7 @@ macro_rules! row_keys {
             Orphan(child: JobId) = INDEX 15 Independent;
             /// One run of a group by one user ([`crate::rows::batches`]).
             Batch(batch: u64) = INDEX 16 Independent;
-            /// The newest batch of a user in a group.
+            /// The current batch of a user or a run in a group ([`crate::query::group_names`]).
             CurrentBatch(group: Arc<str>, owner: Arc<str>) = INDEX 17 Independent;
             /// The memberships of the live jobs of this span. Read at startup.
             BatchSpan(span: u64) = INDEX 18 Independent;

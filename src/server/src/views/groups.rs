@@ -3,7 +3,10 @@
 use std::{collections::VecDeque, sync::Arc};
 
 use raftq_api::{GroupCountsView, GroupListResponse, GroupView, StatusName};
-use raftq_core::{State, rows::RowReader};
+use raftq_core::{
+    State,
+    rows::{RowReader, batches::SUBMISSION_GROUP_PREFIX},
+};
 use raftq_types::ids::{JobId, WallMs};
 
 use super::{queues::count_by_state, read_scope::ReadScope, stepwise::Stepwise};
@@ -44,9 +47,7 @@ impl GroupReader<'_> {
     /// Returns a member that keeps the group from settling. An unsettled group can lack one, for example if it was last
     /// used before batches existed.
     pub fn active_member(&self, state: &State, rows: &dyn RowReader, name: &str) -> Option<JobId> {
-        let name = name.into();
-        let run_members = self.sender.and_then(|run| state.run_members(rows, &name, run, self.user));
-        let members = run_members.unwrap_or_else(|| state.group_members(rows, &name, self.user));
+        let members = state.named_group(rows, name, self.user, self.sender).members(state, rows);
         state.active_member(members.batches(), |queue| self.scope.is_none_or(|scope| scope.includes_queue(queue)))
     }
 
@@ -58,8 +59,7 @@ impl GroupReader<'_> {
         has_enough_live_jobs: impl Fn(u64) -> bool,
     ) -> Option<GroupView> {
         let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
-        let run_summary = self.sender.and_then(|run| state.group_of_run(rows, name, run, self.user, in_scope));
-        let summary = run_summary.or_else(|| state.group_for(rows, name, self.user, in_scope))?;
+        let summary = state.summarize_group(rows, &state.named_group(rows, name, self.user, self.sender), in_scope)?;
         let counts = Some(summary.counts).filter(|counts| has_enough_live_jobs(counts.live()))?;
 
         let view = GroupCountsView {
@@ -105,6 +105,9 @@ impl GroupReader<'_> {
                 });
             }
             last = names.pop_front().filter(|name| name.starts_with(&query.prefix))?;
+            if last.starts_with(SUBMISSION_GROUP_PREFIX) {
+                return Some(());
+            }
 
             // An empty batch is in no queue, so a token that is limited to some queues must not learn its name.
             let group = self.describe_if(state, rows, &last, |live| live > 0 || !query.only_active);

@@ -43,6 +43,10 @@ impl ReadScope {
         self.token.reaches(queue)
     }
 
+    pub fn includes_jobs_of_others(&self, queue: &str) -> bool {
+        !self.only_own && self.includes_queue(queue)
+    }
+
     pub fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         self.hidden_reason(rows, parts).is_none()
     }

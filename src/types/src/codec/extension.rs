@@ -30,6 +30,7 @@ use serde::{
 /// ```text
 /// extended_layout!(Sample { id, [name], size } adds { (tags, owner), deadline, weight });
 /// ```
+#[macro_export]
 macro_rules! extended_layout {
     ($type:ident $original:tt adds { $first:ident $(, $later:ident)* }) => {
         $crate::codec::extension::extended_layout!($type $original adds { ($first) $(, $later)* });
@@ -72,12 +73,14 @@ macro_rules! extended_layout {
 }
 
 /// Builds or matches the nested pairs `(a, (b, ()))`, over which a trait can recurse.
-macro_rules! list {
+#[doc(hidden)]
+#[macro_export]
+macro_rules! extension_list {
     () => { () };
     ($head:tt $(, $tail:tt)*) => { ($head, $crate::codec::extension::list!($($tail),*)) };
 }
 
-pub(crate) use {extended_layout, list};
+pub use {extended_layout, extension_list as list};
 
 const CARRIER: &str = "Carrier";
 

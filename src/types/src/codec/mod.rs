@@ -8,7 +8,7 @@
 //! instead of misreading it. Two rules keep old bytes readable. Enum variants are only appended. A struct gains fields
 //! through `extension`, or gets a new format byte ([`Format::version`]) and a decoder for the old layout.
 
-pub(crate) mod extension;
+pub mod extension;
 #[cfg(test)]
 mod tests;
 

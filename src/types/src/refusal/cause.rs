@@ -235,6 +235,15 @@ pub enum StateCause {
     KeyOfOtherDirectory {
         id: JobId,
     },
+    /// Jobs without a key have joined the group since a callback ran. Requires feature level 16, as does the next cause.
+    AmbiguousCallback {
+        group: Box<str>,
+        earlier: Option<JobId>,
+    },
+    /// Several runs of schedules have a batch in the group, and the callback's submitter has none.
+    SeveralRuns {
+        group: Box<str>,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.

@@ -150,6 +150,8 @@ texts!(StateCause {
     TooManySteps { max } => "a job can have {max} steps",
     TooManySignals { max } => "a job can receive {max} signals",
     WorkflowTooLarge { max } => "the steps of a job can have {max} bytes",
+    AmbiguousCallback { group, earlier } => "group {group} has new jobs since callback {earlier}",
+    SeveralRuns { group } => "several runs have a batch in group {group}",
     NoBatch { group } => "there is no batch of group {group}",
     NodeIsBehind => "the node is still catching up with the cluster; retry shortly",
     NoStep { name } => "the job has no step {name}",
@@ -263,6 +265,16 @@ impl LegacyText for JobId {
 
     fn from_text(text: &str) -> Option<Self> {
         text.parse().ok().map(Self)
+    }
+}
+
+impl LegacyText for Option<JobId> {
+    fn to_text(&self) -> String {
+        self.map_or_else(|| "unknown".to_owned(), |id| id.to_text())
+    }
+
+    fn from_text(text: &str) -> Option<Self> {
+        Some(JobId::from_text(text))
     }
 }
 

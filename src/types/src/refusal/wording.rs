@@ -205,6 +205,15 @@ const FAILED_KEY_HINT: &str = "this submission cannot take that job over, so ret
 const KEY_OF_OTHER_LINE: &str = "cannot use the unique key: a job of another tenant or kind has it in the same \
                                  request; include the tenant and the kind in the key";
 
+fn ambiguous_callback(group: &str, earlier: Option<JobId>) -> String {
+    let rerun = earlier.map_or_else(|| "rerun that callback".to_owned(), |id| format!("run `raftq rerun {id}`"));
+    format!(
+        "cannot tell which jobs of group '{group}' the callback is for: jobs without a key have joined it since an earlier \
+         callback ran; for only the new jobs, submit them again with --new-batch or to another group; for all jobs, \
+         {rerun}, or submit a group's jobs with --key"
+    )
+}
+
 fn key_is_held(id: JobId, fact: &str, hint: &str) -> String {
     format!("cannot use the unique key: job {id} has it and {fact}; {hint}")
 }
@@ -249,6 +258,11 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::HiddenDependencyFailed => {
             "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
         }
+        StateCause::AmbiguousCallback { group, earlier } => ambiguous_callback(group, *earlier),
+        StateCause::SeveralRuns { group } => format!(
+            "cannot depend on group '{group}': several runs of schedules have filled it; submit the callback from the \
+             schedule's job, or backfill a run"
+        ),
         StateCause::NoBatch { group } => {
             format!("there is no group '{group}' whose jobs you may change; `raftq group list` lists the groups")
         }

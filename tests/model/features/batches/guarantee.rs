@@ -1,7 +1,6 @@
 //! No success callback runs while a job that it waits for is failed or unfinished, and no other user can cancel it.
 //!
-//! The oracle remembers the status of every job, including deleted jobs. It assumes that a batch may end whenever its
-//! outcome could have reached a callback, so it requires a subset of what the callback waits for.
+//! The oracle remembers the status of every job, including deleted jobs. A user starts a new batch after each callback.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +51,7 @@ struct Run {
     /// The jobs that nothing has superseded.
     jobs: BTreeMap<JobId, TrackedJob>,
     callbacks: BTreeMap<JobId, TrackedJob>,
-    /// For each user, the number of the current batch, and whether that batch may have ended.
+    /// For each user, the number of the current batch, and whether a callback has received an outcome since it started.
     batches: [(usize, bool); 2],
     succeeded_callbacks: usize,
 }
@@ -128,10 +127,16 @@ impl Run {
     }
 
     fn submit_member(&mut self, user: usize) {
-        let (batch, may_have_ended) = self.batches[user];
-        let mut counted = self.jobs.values().filter(|job| !job.is_abandoned);
-        let is_live = counted.any(|job| (job.user, job.batch) == (user, batch) && !job.status.is_final());
-        let batch = batch + usize::from(may_have_ended && !is_live);
+        let (batch, has_had_callback) = self.batches[user];
+        if has_had_callback {
+            let command = Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false };
+            self.users[user].run(&mut self.replica, command);
+        }
+
+        // Retention deletes a batch with its last job.
+        let mut members = self.jobs.iter().filter(|(_, job)| (job.user, job.batch) == (user, batch));
+        let has_jobs = members.any(|(id, _)| self.replica.spec(*id).is_some());
+        let batch = batch + usize::from(has_had_callback || !has_jobs);
         self.batches[user] = (batch, false);
 
         let mut spec = member();
@@ -141,6 +146,13 @@ impl Run {
     }
 
     fn submit_callback(&mut self, user: usize) {
+        // Without a batch of the user, the name would mean that of the other user.
+        let batch = self.batches[user].0;
+        if !self.jobs.iter().any(|(id, job)| (job.user, job.batch) == (user, batch) && self.replica.spec(*id).is_some())
+        {
+            self.submit_member(user);
+        }
+
         let id = submit(&mut self.replica, &self.users[user], callback(Status::Success));
         self.callbacks.insert(id, TrackedJob::new(user, self.batches[user].0, id, Status::Blocked));
     }
@@ -176,7 +188,6 @@ impl Run {
             }
             self.check();
         }
-        self.users[user].run(&mut self.replica, Command::EndBatch { group: GROUP.into() });
         self.batches[user].1 = true;
         self.submit_member(user);
         self.submit_callback(user);

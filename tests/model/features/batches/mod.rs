@@ -8,7 +8,6 @@ mod inputs;
 mod keyed_work;
 mod members;
 mod nested_work;
-mod overlapping_lists;
 mod reruns;
 mod runs;
 mod splitting;
@@ -20,6 +19,7 @@ use raftq_core::query::groups::GroupCounts;
 use raftq_types::{
     command::{Command, LeaseAction, LeaseActionModifier},
     job::{JobRef, Origin, Spec, Status},
+    limits::EMPTY_BATCH_KEPT_MS,
 };
 
 use crate::harness::{
@@ -72,7 +72,7 @@ fn finish_with_remove_keeps_progress_until_batch_expires() {
     }
     assert_eq!(replica.state.group_members(&replica.rows, &GROUP.into(), None).deleted, 10);
 
-    replica.advance(6 * 3_600_000);
+    replica.advance(EMPTY_BATCH_KEPT_MS);
     replica.run(Command::Tick { hold_wall: false });
     let is_batch_row = |key: &&_| format!("{key:?}").contains("Batch(") || format!("{key:?}").contains("Expiry");
     assert_eq!(replica.rows.rows.keys().find(is_batch_row), None);
@@ -148,8 +148,4 @@ fn fail_later_member_does_not_affect_earlier_callback() {
     assert_eq!(callbacks.map(|id| replica.status(id)), [Status::Queued, Status::Canceled]);
     let inputs = replica.state.awaited_members(&replica.rows, &GROUP.into(), callbacks[0], None);
     assert_eq!([earlier, later].map(|id| inputs.contains(&replica.rows, id, false)), [true, false]);
-
-    // That failure has reached no callback, so the batch continues.
-    replica.submit(member());
-    assert_eq!(replica.counts().errors, 1);
 }

@@ -10,12 +10,13 @@ use raftq_types::{
     ids::{JobId, WallMs},
     job::{JobRef, JobState, Spec, Status},
     limits::{RECENT_RUNS, RUNS_KEPT},
+    refusal::StateCause,
     schedule::{Missed, Overlap, Timing},
 };
 
 use super::nested_work::{from, keyed};
 use crate::harness::{
-    batches::{GROUP, callback, member, resubmit, success_with},
+    batches::{GROUP, callback, member, resubmit, success_with, try_submit},
     clients::{submit, two_users},
     generate::StateView,
     jobs::in_group,
@@ -74,7 +75,7 @@ fn submit_from_retried_run_continues_its_batch_although_another_run_overlaps() {
     let first = replica.submit(from(run, member()));
     replica.call(run, LeaseAction::Release { delay_ms: 0, reason: None });
 
-    let next_run = start_run(&mut replica, "nightly");
+    let next_run = start_run_at(&mut replica, "nightly", WallMs(1));
     replica.call(next_run, success_with(vec![member()]));
     let child = replica.last_job();
 
@@ -85,7 +86,7 @@ fn submit_from_retried_run_continues_its_batch_although_another_run_overlaps() {
     let on_success = replica.submit(from(run, callback(Status::Success)));
 
     assert_eq!(replica.results(Some(on_success)), vec![first, second]);
-    assert_eq!(replica.results(None), vec![child]);
+    assert_eq!(replica.results(None), vec![first, child, second]);
 }
 
 #[test]
@@ -129,7 +130,7 @@ fn run_outcome_outlives_its_batch_until_newer_runs_displace_it() {
     replica.run_to_failure(failed);
 
     replica.accept(Command::Delete { ids: vec![run, failed] });
-    replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
+    replica.accept(Command::EndBatch { group: GROUP.into() });
     replica.accept(Command::Tick { hold_wall: false });
     replica.reload();
     assert!(!replica.rows.rows.contains_key(&RowKey::Batch(1)));
@@ -178,7 +179,7 @@ fn tick_during_overlapping_runs_keeps_the_empty_batch_of_the_older_run() {
 
         replica.run(Command::Tick { hold_wall: false });
 
-        assert_eq!(replica.state.run_members(&replica.rows, &GROUP.into(), empty_run, None).is_some(), is_kept);
+        assert_eq!(replica.state.named_group(&replica.rows, GROUP, None, Some(empty_run)).batches[0].id == 1, is_kept);
     }
 }
 
@@ -227,29 +228,45 @@ fn resubmit_callback_from_run_replaces_only_that_of_its_own_slot() {
 }
 
 #[test]
-fn resubmit_callback_from_outside_spares_only_that_of_an_earlier_batch_without_failures() {
+fn resubmit_script_by_hand_leaves_the_run_alone() {
     let load = Spec { unique: Some(format!("command-{:032x}", 1).into()), ..callback(Status::Success) };
-    for (starts_batch, has_failure, expected) in [
-        (false, false, Status::Canceled),
-        (false, true, Status::Canceled),
-        (true, false, Status::Blocked),
-        (true, true, Status::Canceled),
-    ] {
-        let mut replica = Replica::new();
+    let row = Spec { unique: Some("row".into()), ..member() };
+
+    for level in [FeatureLevel(15), FeatureLevel::NEWEST] {
+        let mut replica = Replica::at(level);
         let run = start_run(&mut replica, "nightly");
-        let work = replica.submit(from(run, in_group(GROUP)));
+        let [failed, _] = [row.clone(), member()].map(|spec| replica.submit(from(run, spec)));
         let [of_run] = resubmit(&mut replica, [from(run, load.clone())]);
-        if has_failure {
-            replica.run_to_failure(work);
-        }
-        if starts_batch {
-            replica.accept(Command::StartBatch { group: GROUP.into(), sender: None, only_for_run: false });
-        }
+        replica.run_to_failure(failed);
+        replica.state.set_level(FeatureLevel::NEWEST);
 
-        resubmit(&mut replica, [member(), load.clone()]);
+        let [work, by_hand] = resubmit(&mut replica, [row.clone(), load.clone()]);
+        replica.run_to_success(work);
 
-        assert_eq!(replica.status(of_run), expected, "new batch: {starts_batch}, failure: {has_failure}");
+        assert_eq!([of_run, by_hand].map(|id| replica.status(id)), [Status::Blocked, Status::Queued]);
+        assert_eq!(replica.results(Some(by_hand)), [work]);
+        let of_run = replica.state.group(&replica.rows, &format!("{GROUP}@nightly"), |_| true).expect("has a batch");
+        assert_eq!((of_run.counts.errors, of_run.counts.total()), (1, 2));
     }
+}
+
+#[test]
+fn read_group_of_several_runs_covers_all_until_a_backfill_replaces_one() {
+    let mut replica = Replica::new();
+    let [failed, good] = [1, 2].map(|slot| {
+        let run = start_run_at(&mut replica, "nightly", WallMs(slot));
+        replica.submit(from(run, member()))
+    });
+    replica.run_to_failure(failed);
+    replica.run_to_success(good);
+
+    assert_eq!(replica.counts().outcome(), Some(Status::Error));
+    let several_runs = Err(StateCause::SeveralRuns { group: GROUP.into() }.into());
+    assert_eq!(try_submit(&mut replica, [callback(Status::Success)]), [several_runs]);
+
+    let backfill = start_run_at(&mut replica, "nightly", WallMs(1));
+    let repeated = replica.submit(from(backfill, member()));
+    assert_eq!(replica.results(None), [good, repeated]);
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! Groups of feature level 11 become batches, and count their members alike at every level.
 
-use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status, limits::GROUP_IDLE_MS};
+use raftq_types::{command::Command, feature_level::FeatureLevel, job::Status};
 
 use crate::harness::{
-    batches::{member, success_with},
+    batches::{GROUP, GROUP_IDLE_MS, callback, member, success_with, try_submit},
     generate::StateView,
     replica::{GROUP_TOTALS_LEVEL, Replica},
 };
@@ -43,19 +43,15 @@ fn upgrade_with_finished_group_keeps_its_outcome() {
 
     replica.state.set_level(FeatureLevel::NEWEST);
     assert_eq!(replica.counts().errors, 1);
-    assert!(replica.state.group_members(&replica.rows, &crate::harness::batches::GROUP.into(), None).contains(
-        &replica.rows,
-        failed,
-        false
-    ));
+    assert!(replica.state.group_members(&replica.rows, &GROUP.into(), None).contains(&replica.rows, failed, false));
     assert_eq!(replica.outcome_for_new_callback(), Status::Canceled);
 
     replica.submit(member());
-    assert_eq!(replica.counts().errors, 0);
+    assert_eq!(replica.counts().errors, 1);
 }
 
 #[test]
-fn submit_to_idle_group_forgets_its_failures_at_every_level_unless_a_member_is_live() {
+fn submit_to_idle_group_forgets_its_failures_before_level_16_unless_a_member_is_live() {
     for level in (GROUP_TOTALS_LEVEL.0..=FeatureLevel::NEWEST.0).map(FeatureLevel) {
         for has_live_member in [false, true] {
             let mut replica = Replica::at(level);
@@ -68,7 +64,31 @@ fn submit_to_idle_group_forgets_its_failures_at_every_level_unless_a_member_is_l
 
             replica.submit(member());
 
-            assert_eq!(replica.counts().errors, u64::from(has_live_member), "{level:?}");
+            assert_eq!(
+                replica.counts().errors,
+                u64::from(has_live_member || level.rules().explicit_batches),
+                "{level:?}"
+            );
         }
+    }
+}
+
+#[test]
+fn upgrade_with_ended_batch_keeps_its_results_and_honors_only_a_reset() {
+    for is_reset in [false, true] {
+        let mut replica = Replica::at(FeatureLevel(15));
+        let old = replica.submit(member());
+        replica.run_to_success(old);
+        replica.submit_callbacks();
+        if is_reset {
+            replica.accept(Command::EndBatch { group: GROUP.into() });
+        }
+
+        replica.state.set_level(FeatureLevel::NEWEST);
+        assert_eq!(replica.results(None), [old]);
+
+        let [_, on_success] = try_submit(&mut replica, [member(), callback(Status::Success)]);
+        assert_eq!(on_success.is_ok(), is_reset);
+        assert_eq!(replica.results(None).contains(&old), !is_reset);
     }
 }

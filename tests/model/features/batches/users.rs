@@ -4,19 +4,18 @@ use raftq_types::{
     access::Role,
     applied::CommandResponse,
     command::{CancelHow, Command},
-    job::{Origin, Spec, Status},
-    limits::GROUP_IDLE_MS,
+    job::{JobRef, Origin, Spec, Status},
 };
 
 use crate::harness::{
-    batches::{GROUP, callback, member},
+    batches::{GROUP, GROUP_IDLE_MS, callback, member},
     clients::{submit, two_users},
     generate::StateView,
-    log::cancel,
+    log::{after, cancel},
 };
 
 #[test]
-fn fail_job_of_another_user_affects_batch_only_if_that_user_may_change_it() {
+fn fail_descendant_of_another_user_affects_batch_only_if_that_user_may_change_it() {
     for (role, queue, may_change) in
         [(Role::Submit, "*", false), (Role::Operate, "b", false), (Role::Operate, "*", true)]
     {
@@ -59,17 +58,21 @@ fn submit_callback_without_members_waits_for_hidden_members_and_ends_nothing() {
 }
 
 #[test]
-fn deliver_outcome_to_callback_ends_batch_only_if_its_user_may_change_it() {
-    for (role, may_change) in [(Role::Submit, false), (Role::Operate, true)] {
-        let (mut replica, ann, bob) = two_users(role, "*");
-        let failed = submit(&mut replica, &ann, member());
-        submit(&mut replica, &bob, callback(Status::Error));
-        replica.run_to_failure(failed);
+fn submit_as_operator_keeps_batches_apart_but_takes_turns() {
+    let (mut replica, ann, bob) = two_users(Role::Operate, "*");
+    let own = submit(&mut replica, &ann, member());
+    let other = submit(&mut replica, &bob, member());
+    let on_success = submit(&mut replica, &ann, callback(Status::Success));
+    let in_turn = submit(&mut replica, &ann, Spec { groups: member().groups, ..after(JobRef::Group(GROUP.into())) });
 
-        submit(&mut replica, &ann, member());
+    replica.run_to_success(own);
+    assert_eq!(replica.results(Some(on_success)), [own]);
+    assert_eq!([on_success, in_turn].map(|id| replica.status(id)), [Status::Queued, Status::Blocked]);
 
-        assert_eq!(replica.counts().errors, u64::from(!may_change), "{role:?}");
-    }
+    replica.run_to_success(other);
+    assert_eq!(replica.status(in_turn), Status::Queued);
+    let of_bob = replica.state.group_for(&replica.rows, &format!("{GROUP}@bob"), Some("ann"), |_| true);
+    assert_eq!(of_bob.map(|group| group.counts.total()), Some(1));
 }
 
 #[test]

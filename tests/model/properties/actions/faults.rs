@@ -1,12 +1,15 @@
 //! Time passes, nodes restart, and messages arrive twice.
 
-use raftq_types::{job::LEASE_MS_DEFAULT, limits::GROUP_IDLE_MS};
+use raftq_types::job::LEASE_MS_DEFAULT;
 use rand::{RngExt, seq::IteratorRandom};
 
 use super::workers;
-use crate::{harness::random::pick, properties::run::Run};
+use crate::{
+    harness::{batches::GROUP_IDLE_MS, random::pick},
+    properties::run::Run,
+};
 
-/// Most pauses end only sleeps and backoffs. Some also expire all leases, or make all batches idle.
+/// Most pauses end only sleeps and backoffs. Some also expire all leases, or archive finished jobs.
 pub fn pass_time(run: &mut Run) {
     if run.random.random_bool(0.9) {
         return run.advance(200);

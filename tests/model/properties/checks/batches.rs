@@ -1,8 +1,7 @@
 //! Every job that a submission returned is a member of the submitter's batch. A success callback and a successful
 //! `wait --group` therefore imply that each of these jobs has succeeded, or that its replacement has.
 //!
-//! A client cannot see where a batch ends. The check assumes that a batch ends as early as the documentation allows,
-//! so it requires a subset of the actual members.
+//! The check forgets a batch whenever a deletion or a run could have ended it, so it requires a subset of the actual members.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,9 +11,8 @@ use std::{
 use raftq_types::{
     applied::{Effect, Submitted},
     command::Command,
-    ids::{JobId, WallMs},
+    ids::JobId,
     job::{FinalStatuses, JobRef, Origin, Spec, Status},
-    limits::GROUP_IDLE_MS,
 };
 
 use super::{Fault, Observation, Property, Violation};
@@ -27,32 +25,18 @@ type BatchName = (Arc<str>, Arc<str>);
 
 #[derive(Default)]
 pub struct SubmittedJobsAreMembers {
-    batches: BTreeMap<BatchName, KnownBatch>,
+    batches: BTreeMap<BatchName, BTreeSet<JobId>>,
     /// The jobs that each success callback must wait for.
     callbacks: BTreeMap<JobId, BTreeSet<JobId>>,
 }
 
-#[derive(Default)]
-struct KnownBatch {
-    members: BTreeSet<JobId>,
-    /// Whether the batch is known to be open until it is idle.
-    is_open: bool,
-    last_live_at: WallMs,
-    has_live_member: bool,
-}
-
 impl Property for SubmittedJobsAreMembers {
     fn check(&mut self, entry: &Observation, violations: &mut Vec<Violation>) {
-        let now = entry.entry.clocks.wall;
-        self.batches.values_mut().for_each(|batch| batch.forget_if_over(now));
         entry.exchanges.iter().for_each(|exchange| self.record(entry, exchange));
+        self.batches.retain(|_, batch| batch.iter().any(|id| entry.api.job(*id).is_some()));
         self.check_callbacks(entry, violations);
-        for (name, batch) in self.batches.iter_mut().filter(|(_, batch)| !batch.members.is_empty()) {
-            check_views(entry, name, &batch.members, violations);
-            batch.has_live_member = batch.members.iter().any(|id| is_certainly_live(entry.history, *id));
-            if batch.has_live_member {
-                batch.last_live_at = now;
-            }
+        for (name, batch) in &self.batches {
+            check_views(entry, name, batch, violations);
         }
     }
 }
@@ -71,14 +55,12 @@ impl SubmittedJobsAreMembers {
             // A rerun or a descendant can belong to an older batch.
             for group in spec.groups.iter().filter(|_| spec.origin.is_none()) {
                 let batch = self.batches.entry((group.clone(), owner.clone())).or_default();
-                batch.members.insert(submitted.id);
-                // A job with a key can be a repair, which does not reopen a batch.
-                batch.is_open |= spec.unique.is_none() && spec.awaited().next().is_none();
+                batch.insert(submitted.id);
             }
         }
 
         match exchange.command {
-            Command::EndBatch { group } => self.close(group),
+            Command::EndBatch { group } => self.batches.retain(|(name, _), _| name != group),
             Command::StartBatch { group, .. } => drop(self.batches.remove(&(group.clone(), owner))),
             // A child of a run can start a batch even if its key finds an existing job.
             Command::Leases { items, .. } if items.iter().any(|item| is_run(entry.history, item.job)) => {
@@ -99,16 +81,6 @@ impl SubmittedJobsAreMembers {
                 self.batches.retain(|(group, _), _| !spec.groups.contains(group) && !spec.names_a_group());
             }
         }
-
-        // Any callback can end the batch, including one that a job submitted or that a user retried.
-        for event in entry.events {
-            let Effect::Changed { job, .. } = event else { continue };
-            for on in entry.history.jobs[job].spec.awaited() {
-                if let JobRef::Group(group) = on {
-                    self.close(group);
-                }
-            }
-        }
     }
 
     fn record_callback(&mut self, owner: &Arc<str>, spec: &Spec, submitted: &Submitted) {
@@ -118,20 +90,14 @@ impl SubmittedJobsAreMembers {
             if let JobRef::Group(group) = &depends.on
                 && let Some(batch) = self.batches.get(&(group.clone(), owner.clone()))
             {
-                self.callbacks.entry(submitted.id).or_default().extend(&batch.members);
+                self.callbacks.entry(submitted.id).or_default().extend(batch);
             }
-        }
-    }
-
-    fn close(&mut self, group: &Arc<str>) {
-        for (_, batch) in self.batches.iter_mut().filter(|((name, _), _)| name == group) {
-            batch.is_open = false;
         }
     }
 
     /// An edit can remove a job from its groups, and with it the jobs that it has replaced.
     fn forget_edited(&mut self, history: &History, edited: JobId) {
-        let batches = self.batches.values_mut().map(|batch| &mut batch.members);
+        let batches = self.batches.values_mut();
         for members in batches.chain(self.callbacks.values_mut()) {
             members.retain(|id| !with_replacements(history, *id).contains(&edited));
         }
@@ -144,15 +110,6 @@ impl SubmittedJobsAreMembers {
             {
                 violations.extend(check_success(entry.history, &members, &format!("callback {job} runs")));
             }
-        }
-    }
-}
-
-impl KnownBatch {
-    fn forget_if_over(&mut self, now: WallMs) {
-        let is_idle = now.0 - self.last_live_at.0 >= GROUP_IDLE_MS;
-        if !self.has_live_member && (!self.is_open || is_idle) {
-            *self = Self::default();
         }
     }
 }
@@ -197,12 +154,6 @@ fn is_done(history: &History, id: JobId) -> bool {
         let job = &history.jobs[&other];
         job.status == Status::Success || (job.has_dependencies() && (other != id || job.was_unsuccessful))
     })
-}
-
-/// A job that was replaced no longer keeps its batch open.
-fn is_certainly_live(history: &History, id: JobId) -> bool {
-    let job = &history.jobs[&id];
-    !job.status.is_final() && history.replacements(id).next().is_none()
 }
 
 /// Returns whether the job is a run of a schedule, or can belong to one.

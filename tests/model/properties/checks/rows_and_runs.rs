@@ -16,7 +16,7 @@ use super::{Fault, Observation, Property, Violation};
 /// The results never list a rerun together with its original.
 pub struct RerunsTakePlaces;
 
-/// A new batch is empty, and the results never list the jobs of two runs.
+/// A new batch is empty, and the results of a run never list the jobs of another.
 #[derive(Default)]
 pub struct RunsOwnBatches {
     /// The run that submitted each job without a unique key. A key can make a job a member of further batches.
@@ -44,7 +44,7 @@ impl Property for RunsOwnBatches {
     fn check(&mut self, entry: &Observation, violations: &mut Vec<Violation>) {
         for exchange in entry.exchanges.iter().filter(|_| !entry.requires_tokens) {
             match (exchange.command, exchange.response) {
-                (Command::StartBatch { group, .. }, CommandResponse::Done) => {
+                (Command::StartBatch { group, sender: None, only_for_run: false }, CommandResponse::Done) => {
                     let counts = entry.api.group(group, exchange.user);
                     if counts.total() > 0 {
                         violations
@@ -62,7 +62,7 @@ impl Property for RunsOwnBatches {
                 };
                 self.runs.insert(submitted.id, run);
                 for group in &spec.groups {
-                    let jobs = entry.api.results(group, exchange.user).jobs;
+                    let jobs = entry.api.results(&format!("{group}@{run}").into(), exchange.user).jobs;
                     let runs: BTreeSet<&JobId> = jobs.iter().filter_map(|id| self.runs.get(id)).collect();
                     if runs.len() > 1 {
                         violations

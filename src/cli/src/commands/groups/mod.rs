@@ -1,11 +1,11 @@
-//! `raftq group`: shows the progress of job groups, and starts or ends a batch.
+//! `raftq group`: shows the progress of job groups, and starts a batch.
 
 mod verbs;
 mod view;
 
 use raftq_api::{
     GroupCountsView, GroupListResponse, GroupView,
-    endpoints::{GroupListQuery, ListGroups, ResetGroup, ShowGroup},
+    endpoints::{GroupListQuery, ListGroups, ShowGroup},
 };
 use serde_json::{Value, json};
 
@@ -39,21 +39,13 @@ pub struct GroupsArgs {
     #[arg(long, value_name = "TEXT", conflicts_with = "name")]
     prefix: Option<String>,
     #[arg(skip)]
-    reset: bool,
-    #[arg(skip)]
     new_batch: bool,
 }
 
 pub async fn run(context: &CliContext, args: GroupsArgs) -> CliResult {
     let Some(name) = &args.name else { return list(context, &args).await.map(|()| ExitKind::Ok) };
 
-    let outcome = if args.reset {
-        reset(context, name).await
-    } else if args.new_batch {
-        start_batch(context, name).await
-    } else {
-        show(context, name).await
-    };
+    let outcome = if args.new_batch { start_batch(context, name).await } else { show(context, name).await };
     match outcome {
         Ok(()) => Ok(ExitKind::Ok),
         Err(failure) => Err(lookup::explain(context, NameKind::Group, name, failure).await),
@@ -64,15 +56,6 @@ async fn start_batch(context: &CliContext, name: &str) -> Result<(), CliError> {
     lookup::warn_of_similar(context, NameKind::Group, name).await;
     batches::start(context, name).await?;
     Ok(context.output.outcome(&format!("Started a new batch in group {name}."), &json!({ "name": name }))?)
-}
-
-async fn reset(context: &CliContext, name: &str) -> Result<(), CliError> {
-    let response = context.request(ResetGroup(name.to_owned())).send_decoded().await?;
-    if context.output.is_json() {
-        context.output.json(&response.raw)?;
-    }
-    context.output.note(&format!("the next job in group {name} starts a new batch, unless a job is still unfinished"));
-    Ok(())
 }
 
 async fn show(context: &CliContext, name: &str) -> Result<(), CliError> {

@@ -28,15 +28,8 @@ enum GroupVerb {
         #[arg(value_parser = units::parse_name)]
         name: String,
     },
-    /// End the group's batch, so that its next job starts a new batch without the old failures
-    #[command(after_help = "Examples:\n  raftq group reset nightly")]
-    Reset {
-        /// Group name
-        #[arg(value_parser = units::parse_name)]
-        name: String,
-    },
     /// Start a new, empty batch now. The group's previous batch keeps its jobs and callbacks
-    #[command(after_help = "Examples:\n  raftq group new-batch nightly")]
+    #[command(alias = "reset", after_help = "Examples:\n  raftq group new-batch nightly")]
     NewBatch {
         /// Group name
         #[arg(value_parser = units::parse_name)]
@@ -50,7 +43,6 @@ impl From<GroupArgs> for GroupsArgs {
             None => Self::default(),
             Some(GroupVerb::List { active, prefix }) => Self { active, prefix, ..Self::default() },
             Some(GroupVerb::Show { name }) => Self { name: Some(name), ..Self::default() },
-            Some(GroupVerb::Reset { name }) => Self { name: Some(name), reset: true, ..Self::default() },
             Some(GroupVerb::NewBatch { name }) => Self { name: Some(name), new_batch: true, ..Self::default() },
         }
     }

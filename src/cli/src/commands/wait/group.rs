@@ -7,7 +7,7 @@ use raftq_api::{
     Field, GroupView, JobId, JobState, JobStatus, StatusName,
     endpoints::{ListGroupResults, PageQuery, ShowGroup},
 };
-use raftq_types::{error_code::ErrorCode, job::Status, limits::GROUP_IDLE_MS};
+use raftq_types::{error_code::ErrorCode, job::Status};
 
 use crate::{
     context::{CliContext, POLL_INTERVAL},
@@ -119,7 +119,7 @@ async fn until_settled(
     }
 }
 
-/// Returns the members with these final statuses, except for members from before the group's counts restarted.
+/// Returns the members with these final statuses.
 async fn finished_members(
     context: &CliContext,
     group: &GroupView,
@@ -129,11 +129,7 @@ async fn finished_members(
     if group.counts.failed + group.counts.canceled == 0 {
         return Ok(Vec::new());
     }
-    // The previous run ended at least an idle period before this run, in which a job can be canceled before any starts.
-    let start = group.started_at.or(group.last_finished_at);
-    let recent = start.map(|start| format!("ended_at > {}", start.saturating_sub(GROUP_IDLE_MS)));
-    let finished = selection.with_statuses(statuses).and_filter(recent);
-    resolve_selector::resolve_ids(context, &finished).await
+    resolve_selector::resolve_ids(context, &selection.with_statuses(statuses)).await
 }
 
 /// Returns `None` if the group has no jobs.

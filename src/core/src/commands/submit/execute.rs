@@ -12,7 +12,7 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{
-        cardinality, conflict, depend, files,
+        ambiguity, cardinality, conflict, depend, files,
         plan::{JobPlan, JobPlans, NewJob, assign_ids},
         revision::Predecessors,
     },
@@ -25,6 +25,8 @@ use crate::{
 pub type SubmitResults = Vec<Result<Submitted, Refusal>>;
 
 pub fn execute_plans(context: &mut ApplyContext, plans: JobPlans, default_policy: OnConflict) -> SubmitResults {
+    ambiguity::record_unkeyed_jobs(context, &plans, default_policy);
+
     let ids = assign_ids(context, &plans);
     let mut results = SubmitResults::with_capacity(plans.len());
     let mut completed = Vec::new();
@@ -60,7 +62,7 @@ pub fn execute_plans(context: &mut ApplyContext, plans: JobPlans, default_policy
         results.push(result);
     }
 
-    // A later job of the list may have started a new batch, which must include the results of the entire list.
+    // A later job of the list may have started a new batch after a reset, which must include the entire list.
     for (id, spec) in &completed {
         context.join_batches_by_key(*id, spec);
     }

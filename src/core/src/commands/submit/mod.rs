@@ -8,8 +8,10 @@
 //! 2. [`depend::resolve`] checks the fields, then the dependencies, then cycles.
 //! 3. The planner checks access to the queue and the unique key, then capacity. A job whose key is in use is not created.
 //! 4. Cycles that result from merging jobs with the same unique key are rejected.
-//! 5. Jobs that depend on a rejected job are rejected.
+//! 5. Callbacks that could mean several sets of jobs are rejected ([`ambiguity`]).
+//! 6. Jobs that depend on a rejected job are rejected.
 
+mod ambiguity;
 pub mod cardinality;
 pub mod changed_inputs;
 pub mod children;
@@ -142,7 +144,7 @@ pub fn resubmit(
     }
 
     context.as_one_list(|context| {
-        revision::continue_batches(context, jobs);
+        context.continue_keyed_batches(jobs);
         let replacements = update_or_replace(context, jobs, &plans, &lines, outdated);
         let results = execute_plans(context, plans, submission.default_policy);
         replacements.finish(context);

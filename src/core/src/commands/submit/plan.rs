@@ -17,7 +17,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::submit::{cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
+    commands::submit::{ambiguity, cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
     context::ApplyContext,
     query::{deferred_children::reserved_capacity, resubmitted_list::LineOutcome},
 };
@@ -120,6 +120,7 @@ impl<'a> Submission<'a> {
 
         // A job can depend on a later job, so these checks need all plans.
         reject_unique_key_cycles(self.jobs, &mut plans, context.state.level);
+        ambiguity::reject_callbacks(context, &mut plans, self.default_policy);
         reject_dependents(&mut plans);
         plans
     }

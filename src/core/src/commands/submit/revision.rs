@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::BatchItem,
     ids::JobId,
     job::{Dependency, FinalStatuses, Job, Origin, Spec},
     refusal::{Refusal, StateCause},
@@ -46,15 +45,6 @@ pub fn completed_job(context: &ApplyContext, spec: &Spec) -> Option<JobId> {
     let id = revisions::last_finished(&context.state.changes, context.rows, unique)?;
     let job = context.finished_job(id)?;
     is_up_to_date(context, &job, spec).then_some(id)
-}
-
-/// Keeps the batches of keyed rows open. Otherwise, a table that begins with a new row would leave its others behind.
-pub fn continue_batches(context: &mut ApplyContext, jobs: &[BatchItem]) {
-    let mut specs: Vec<_> = jobs.iter().flatten().filter(|spec| applies_to(spec)).collect();
-    specs.dedup_by(|spec, previous| spec.groups == previous.groups);
-    for spec in specs {
-        context.reopen_batches_unless_reset(spec);
-    }
 }
 
 impl Predecessors {

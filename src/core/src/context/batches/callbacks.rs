@@ -4,10 +4,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
-    job::{Dependency, Spec, dependency::group_dependencies},
+    job::{Dependency, JobRef, Origin, Spec, dependency::group_dependencies},
 };
 
-use super::join::awaits_group;
+use super::join::{Arrival, arrival, awaits_group};
 use crate::{
     context::ApplyContext,
     query::waiters::Waiters,
@@ -36,10 +36,10 @@ impl ApplyContext<'_> {
                 }
             }
 
-            if !dep.is_pending() && dep.group_position().is_some_and(|position| lists_statuses(spec, position)) {
+            if !dep.is_pending() && dep.group_position().is_some_and(|position| self.reads_outcome(spec, position)) {
                 let batches: Vec<BatchId> =
                     bindings.iter().filter(|(bound_group, _)| bound_group == group).map(|(_, id)| *id).collect();
-                self.end_by_callback(&batches, id, spec.submitted_by.as_deref());
+                self.record_callback(&batches, id, spec.submitted_by.as_deref());
             }
         }
 
@@ -48,6 +48,49 @@ impl ApplyContext<'_> {
         if !bindings.is_empty() {
             self.state.changes.put(keys::AwaitedBatches(id), bindings);
         }
+    }
+
+    /// Binds a job that waits for its turn outside a run. Its group protects something, so the job also waits for the
+    /// operators' jobs, and for a run whose job is ahead of it.
+    pub(super) fn bind_turns(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+        let applies = self.state.rules().explicit_batches && !matches!(origin, Some(Origin::Rerun(_)));
+        if !applies || !spec.names_a_group() {
+            return;
+        }
+
+        let owner = self.owner_of(spec);
+        let bound = self.state.bindings(self.rows, id);
+        let mut bindings = Vec::new();
+        for group in spec.groups.iter().filter(|group| awaits_group(spec, group) && !is_callback_of(spec, group)) {
+            if bound.iter().any(|(other, _)| other == group) {
+                continue;
+            }
+
+            let own = self.batch_with_turn(id, group, &owner);
+            let mut batches = self.state.batches_of_users(self.rows, group);
+            let ahead = self.state.live_members(group, JobId(0)..id).next_back();
+            let places = ahead.map(|ahead| self.batch_memberships(ahead)).unwrap_or_default();
+            let of_ahead = places.into_iter().map(|place| self.batch(place.batch));
+            batches.extend(of_ahead.filter(|batch| batch.group == *group && batch.run_key.is_some()));
+
+            batches.retain(|batch| own.as_ref().is_none_or(|own| self.state.may_change_batch(&batch.owner, own)));
+            bindings.extend(batches.into_iter().map(|batch| (group.clone(), batch.id)));
+        }
+
+        if !bindings.is_empty() {
+            bindings.iter().for_each(|(_, batch)| self.edit_batch(*batch, |batch| batch.references += 1));
+            self.state.changes.put(keys::AwaitedBatches(id), [bound, bindings].concat());
+        }
+    }
+
+    /// Returns the owner's batch if it had members before. Without any binding, the job would wait for finished runs.
+    fn batch_with_turn(&mut self, id: JobId, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
+        self.adopt_legacy_totals(group);
+        let own = self.current_batch(group, owner);
+        if own.is_none() && !self.state.batches_for(self.rows, group, Some(owner)).is_empty() {
+            self.open_batch(id, group, owner, Arrival::Continuation);
+        }
+        own.filter(|batch| batch.last_member.is_some())
     }
 
     /// Binds the rerun of a callback to the batches of the original, which may no longer be current.
@@ -115,29 +158,41 @@ impl ApplyContext<'_> {
             let state = &mut *self.state;
             let wait = state.dependencies.resolve_batches(&mut state.changes, due.id, due.position, due.outcome);
             let spec = self.spec(due.id).expect("a live job has a spec");
-            if lists_statuses(&spec, due.position) {
-                self.end_by_callback(&wait.batches, due.id, spec.submitted_by.as_deref());
+            if self.reads_outcome(&spec, due.position) {
+                self.record_callback(&wait.batches, due.id, spec.submitted_by.as_deref());
             }
             return Some(due.id);
         }
     }
 
-    /// Ends the batches whose entire outcome has reached a callback. The callback of a mere observer ends nothing,
-    /// because the owner's later callbacks would miss the failures.
-    fn end_by_callback(&mut self, batches: &[BatchId], callback: JobId, user: Option<&str>) {
+    /// Returns whether the dependency at this position does more than wait for its turn.
+    fn reads_outcome(&self, spec: &Spec, position: u32) -> bool {
+        let depends = spec.ops.iter().flat_map(|op| &op.depends).nth(position as usize);
+        depends.is_some_and(|depends| match &depends.on {
+            JobRef::Group(group) if self.state.rules().explicit_batches => is_callback_of(spec, group),
+            _ => !depends.accept.is_empty(),
+        })
+    }
+
+    /// Records that a callback has received the outcome. That of a mere observer must not get the owner's rejected.
+    fn record_callback(&mut self, batches: &[BatchId], callback: JobId, user: Option<&str>) {
+        if !self.state.rules().explicit_batches {
+            return self.end_by_callback(batches, callback, user);
+        }
+
         for id in batches {
             let batch = self.batch(*id);
-            let may_end =
+            let may_change =
                 *batch.owner == *SHARED_OWNER || user.is_none_or(|user| self.state.may_change_batch(user, &batch));
-            if may_end && !batch.has_ended && batch.last_member < Some(callback) {
-                self.save_batch(Batch { has_ended: true, ..batch });
+            if may_change && batch.last_member > Some(JobId(0)) && batch.last_callback < Some(callback) {
+                let is_ambiguous = batch.is_ambiguous && batch.last_member > Some(callback);
+                self.save_batch(Batch { has_ended: true, last_callback: Some(callback), is_ambiguous, ..batch });
             }
         }
     }
 }
 
-/// Returns whether the dependency at this position lists statuses. One that does not ignores the batch's outcome.
-fn lists_statuses(spec: &Spec, position: u32) -> bool {
-    let mut depends = spec.ops.iter().flat_map(|op| &op.depends);
-    depends.nth(position as usize).is_some_and(|depends| !depends.accept.is_empty())
+/// Returns whether the job depends on the group for more than its turn among the group's jobs.
+pub fn is_callback_of(spec: &Spec, group: &Arc<str>) -> bool {
+    arrival(spec, group) == Arrival::Continuation || (awaits_group(spec, group) && !spec.groups.contains(group))
 }

@@ -27,7 +27,7 @@ impl ApplyContext<'_> {
             return;
         }
 
-        self.enter_run(submitted, submitted.origin);
+        self.enter_run(id, submitted, submitted.origin);
         let stored = self.spec(id).expect("each job has a spec");
         let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
         let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
@@ -120,7 +120,7 @@ impl ApplyContext<'_> {
     }
 
     /// Gives an existing job this place. If the job is already in the batch, the earlier of its two ranks applies.
-    pub(super) fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
+    pub fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
         let Batch { group, owner, .. } = self.batch(place.batch);
         let (finished, mut others) = self.read_member(id, spec, &group);
         let old = others
@@ -204,6 +204,13 @@ impl ApplyContext<'_> {
         if awaits_group(spec, group) {
             return BatchRole::Callback;
         }
+        if self.state.rules().explicit_batches {
+            let mut members = others.iter().filter(|membership| membership.role == BatchRole::Member);
+            let is_current = |batch: Batch| batch.group == *group && !batch.is_replaced;
+            let is_first = spec.groups.contains(group) && !members.any(|member| is_current(self.batch(member.batch)));
+            return if is_first { BatchRole::Member } else { BatchRole::Guest };
+        }
+
         let is_member_of = |batch: &Batch| {
             // Two batches of one owner are never counted together.
             let is_same_owner = self.state.rules().lists_own_batches && batch.owner == *owner;

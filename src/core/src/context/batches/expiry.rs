@@ -1,4 +1,5 @@
-//! Deletes batches to which no job refers. A batch outlives its jobs, because deleting them must not change its outcome.
+//! Deletes batches to which no job refers. Only retention deletes a batch with its last job, because deleting a job by
+//! hand or on success must not change an outcome.
 
 use raftq_types::{
     ids::{JobId, WallMs},
@@ -9,6 +10,7 @@ use raftq_types::{
 
 use crate::{
     context::ApplyContext,
+    migrate::replay::implicit_batches::GROUP_IDLE_MS,
     rows::{
         batches::{Batch, BatchId, failure_key},
         keys,
@@ -23,6 +25,10 @@ impl ApplyContext<'_> {
     /// [`Self::expire_batches`] checks again.
     pub fn schedule_expiry(&mut self, id: BatchId) {
         let batch = self.batch(id);
+        if self.batches.is_retention && !batch.is_replaced && self.expiry(&batch).is_some() && !self.has_live_run(id) {
+            return self.retire_batch(id);
+        }
+
         let Some(at) = self.expiry(&batch).filter(|at| batch.expires_at.is_none_or(|old| *at < old)) else { return };
         batch.expires_at.inspect(|old| self.state.changes.delete(keys::BatchExpiry(*old, id)));
         self.state.changes.mark(keys::BatchExpiry(at, id));
@@ -76,8 +82,8 @@ impl ApplyContext<'_> {
 
         let kept_ms = match batch.failures {
             _ if batch.is_replaced => 0,
-            0 => limits::GROUP_IDLE_MS,
-            _ => limits::FAILED_BATCH_KEPT_MS,
+            0 if !self.state.rules().explicit_batches => GROUP_IDLE_MS,
+            _ => limits::EMPTY_BATCH_KEPT_MS,
         };
         let at = WallMs(batch.last_finished_at.0.saturating_add(kept_ms));
 
@@ -88,7 +94,7 @@ impl ApplyContext<'_> {
         Some(at)
     }
 
-    fn has_live_run(&self, batch: BatchId) -> bool {
+    pub(super) fn has_live_run(&self, batch: BatchId) -> bool {
         if !self.state.rules().live_runs_keep_batches {
             return false;
         }
@@ -100,7 +106,7 @@ impl ApplyContext<'_> {
     fn delete_failures(&mut self, batch: &mut Batch, budget: &mut usize) -> bool {
         if !batch.is_replaced {
             batch.is_replaced = true;
-            self.state.changes.delete(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
+            self.state.changes.delete(batch.current_key());
             self.discard_next_batch(batch.id);
         }
 

@@ -7,9 +7,10 @@ use raftq_types::ids::JobId;
 use crate::{
     context::ApplyContext,
     rows::{
-        batches::{BatchId, Membership},
+        batches::{Batch, BatchId, Membership},
         keys,
     },
+    state::batches::Activity,
 };
 
 impl ApplyContext<'_> {
@@ -31,9 +32,11 @@ impl ApplyContext<'_> {
         }
         failures.extend(self.read_failed_key(group, key));
 
-        // While runs overlap, the current batch can be that of another run.
+        // Only a run repairs its own batch.
         if let Some(own) = self.batches.run_batches.get(group).filter(|_| self.state.rules().runs_own_jobs) {
             failures.retain(|(_, membership)| membership.batch == *own);
+        } else if self.state.rules().explicit_batches {
+            failures.retain(|(_, membership)| self.state.run_of(self.rows, membership.batch).is_none());
         }
         failures.retain(|(_, membership)| {
             let batch = self.batch(membership.batch);
@@ -48,7 +51,10 @@ impl ApplyContext<'_> {
         if self.state.rules().membership_defines_batches {
             failures = self.read_failed_key(group, key);
             failures.retain(|(_, other)| {
-                other.batch != membership.batch && self.is_current_or_next(&self.batch(other.batch))
+                let is_repairable = |batch: Batch| {
+                    self.is_current_or_next(&batch) && (batch.run_key.is_none() || self.can_run_submit(batch.id))
+                };
+                other.batch != membership.batch && is_repairable(self.batch(other.batch))
             });
         }
         failures.push((id, membership));
@@ -64,6 +70,10 @@ impl ApplyContext<'_> {
             failures.remove(position);
             self.write_failed_key(group, key, failures);
         }
+    }
+
+    fn can_run_submit(&self, batch: BatchId) -> bool {
+        self.has_live_run(batch) || self.state.dependencies.batches.first_rank(batch, Activity::Active).is_some()
     }
 
     fn read_failed_key(&self, group: &Arc<str>, key: &Arc<str>) -> Vec<(JobId, Membership)> {

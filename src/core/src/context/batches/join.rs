@@ -12,7 +12,7 @@ use super::Parent;
 use crate::{
     context::ApplyContext,
     rows::{
-        batches::{Batch, BatchId, BatchRole, Membership, Standing},
+        batches::{Batch, BatchId, BatchRole, Membership, SUBMISSION_GROUP_PREFIX, ScheduleRun, Standing},
         keys,
     },
 };
@@ -21,7 +21,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
     Work,
-    /// The job belongs to the work before it, so it does not start a batch merely because that work has ended.
+    /// The job is a callback of the work before it.
     Continuation,
 }
 
@@ -29,8 +29,9 @@ impl ApplyContext<'_> {
     /// Makes the changes that affect the outcome of a new job's dependencies. Returns the places that the job has taken
     /// from its original, for [`Self::join_batches`].
     pub fn prepare_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
-        self.enter_run(spec, origin);
+        self.enter_run(id, spec, origin);
         self.bind_to_run(id, spec, origin);
+        self.bind_turns(id, spec, origin);
         match origin {
             Some(Origin::Rerun(original)) if self.state.rules().successors_take_places => {
                 self.copy_bindings(original, id, spec);
@@ -222,7 +223,16 @@ impl ApplyContext<'_> {
                     .collect()
             }
             (None, Some(Origin::RunningJob(id))) if self.can_submit_for(id) => {
-                inherit(self.heritable_memberships(id), id).filter(is_in_same_group).collect()
+                let (mut inherited, others): (Vec<_>, Vec<_>) =
+                    inherit(self.heritable_memberships(id), id).partition(is_in_same_group);
+
+                // The member doesn't know the group of its submission, whose callbacks must wait for this job too.
+                if self.state.rules().explicit_batches && !inherited.is_empty() {
+                    let is_submission =
+                        |place: &Membership| self.batch(place.batch).group.starts_with(SUBMISSION_GROUP_PREFIX);
+                    inherited.extend(others.into_iter().filter(is_submission));
+                }
+                inherited
             }
             (None, _) => Vec::new(),
         }
@@ -254,12 +264,12 @@ impl ApplyContext<'_> {
     pub fn open_batch(&mut self, id: JobId, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) -> BatchId {
         self.adopt_legacy_totals(group);
         let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, arrival));
-        let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner));
+        let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner, None));
         batch.first_member = batch.first_member.min(id);
         batch.is_outdated &= batch.is_replaced;
         if arrival == Arrival::Work {
             batch.last_member = batch.last_member.max(Some(id));
-            batch.has_ended = false;
+            batch.has_ended = batch.has_had_callback() && self.state.rules().explicit_batches;
             batch.is_reset = false;
         }
         let batch_id = batch.id;
@@ -267,49 +277,46 @@ impl ApplyContext<'_> {
         batch_id
     }
 
-    pub(super) fn current_batch(&self, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
-        if let Some(batch) = self.batches.run_batches.get(group) {
-            return Some(self.batch(*batch));
+    pub fn current_batch(&self, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
+        match self.batches.run_batches.get(group) {
+            Some(batch) => Some(self.batch(*batch)),
+            None => self.state.batch_by_hand(self.rows, group, owner),
         }
-        self.read(keys::CurrentBatch(group.clone(), owner.clone())).map(|batch| self.batch(batch))
     }
 
-    pub fn is_over(&self, batch: &Batch, arrival: Arrival) -> bool {
-        let has_ended = (batch.has_ended && arrival == Arrival::Work) || batch.is_idle(self.wall());
-        let is_in_run = self.batches.run_batches.get(&batch.group) == Some(&batch.id);
-        has_ended && !is_in_run && !self.state.dependencies.batches.is_live(batch.id)
-    }
-
-    /// Makes a new batch the owner's current batch. The caller saves it.
-    pub fn start_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
-        let previous = self.retire_batches(group, owner);
-
-        let batch = self.new_batch(first_member, group, owner);
-        if let Some(previous) = previous {
-            self.note_abandoned_batch(previous, batch.id);
+    /// Makes a new batch the current batch of the run, or else of the owner. The caller saves it.
+    pub fn start_batch(
+        &mut self,
+        first: JobId,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        run: Option<&ScheduleRun>,
+    ) -> Batch {
+        if !self.state.rules().explicit_batches {
+            return self.start_batch_after_others(first, group, owner);
         }
-        self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), batch.id);
+        self.adopt_run_batch(group, owner);
+
+        let batch = Batch { run_key: run.map(|run| self.run_key(run, owner)), ..self.new_batch(first, group, owner) };
+        if let Some(previous) = self.read(batch.current_key()) {
+            self.retire_batch(previous);
+        }
+        self.state.changes.put(batch.current_key(), batch.id);
         batch
     }
 
-    /// Makes way for a new batch of the owner, which also hides the batches of other users that are over. Returns the
-    /// owner's previous batch.
-    pub(super) fn retire_batches(&mut self, group: &Arc<str>, owner: &Arc<str>) -> Option<BatchId> {
-        let mut previous = None;
-        for batch in self.state.current_batches(self.rows, group) {
-            let id = batch.id;
-            let is_replaced = batch.owner == *owner;
-            previous = previous.or(is_replaced.then_some(id));
-            if is_replaced || (!batch.is_outdated && self.is_over(&batch, Arrival::Work)) {
-                self.save_batch(Batch { is_outdated: true, is_replaced, ..batch });
-                self.discard_next_batch(id);
-                self.schedule_expiry(id);
-            }
+    /// Takes a batch out of its group's name. Its jobs and callbacks keep it.
+    pub fn retire_batch(&mut self, id: BatchId) {
+        let batch = self.batch(id);
+        if !batch.is_replaced {
+            self.state.changes.delete(batch.current_key());
+            self.save_batch(Batch { is_replaced: true, ..batch });
+            self.discard_next_batch(id);
+            self.schedule_expiry(id);
         }
-        previous
     }
 
-    pub(super) fn new_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
+    pub fn new_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
         self.state.dependencies.batches.last_id += 1;
         let id = self.state.dependencies.batches.last_id;
         let group = group.clone();

@@ -21,7 +21,7 @@ const CALLBACKS_EXAMINED_MAX: usize = 16;
 
 impl ApplyContext<'_> {
     /// Returns the job that submits the current job, either as a child or while it is running.
-    pub(super) fn sender(&self, origin: Option<Origin>) -> Option<JobId> {
+    pub fn sender(&self, origin: Option<Origin>) -> Option<JobId> {
         match (self.batches.parent, origin) {
             (Some(Parent::Finishing(id) | Parent::Continuing(id) | Parent::Deferred(id) | Parent::Step(id)), _) => {
                 Some(id)
@@ -32,7 +32,7 @@ impl ApplyContext<'_> {
     }
 
     /// Returns the lineage of the job that is being submitted.
-    pub(super) fn inherited_lineage(&mut self, origin: Option<Origin>) -> Lineage {
+    pub fn inherited_lineage(&mut self, origin: Option<Origin>) -> Lineage {
         let Some(sender) = self.sender(origin).filter(|_| self.state.rules().descendants_follow_parents) else {
             return Lineage::default();
         };
@@ -81,7 +81,7 @@ impl ApplyContext<'_> {
     }
 
     /// A rerun is found through its original, and a workflow stops the children of its steps itself.
-    pub(super) fn follows_owner(&self, origin: Option<Origin>) -> bool {
+    pub fn follows_owner(&self, origin: Option<Origin>) -> bool {
         match (self.batches.parent, origin) {
             (None, Some(Origin::RunningJob(sender))) => self.can_submit_for(sender),
             (parent, _) => matches!(parent, Some(Parent::Finishing(_) | Parent::Deferred(_))),
@@ -205,7 +205,7 @@ impl ApplyContext<'_> {
         self.list_as_not_plain(id);
     }
 
-    pub(super) fn first_of_chain(&self, id: JobId) -> Option<JobId> {
+    pub fn first_of_chain(&self, id: JobId) -> Option<JobId> {
         self.find_unchecked(id).map(|found| found.job().first_of_chain())
     }
 }

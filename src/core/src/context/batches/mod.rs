@@ -4,14 +4,11 @@
 //! |---|---|
 //! | `join` | Which batches a job joins, and when a new batch starts |
 //! | `enroll` | How a job that already exists becomes a member |
-//! | `reopen` | When a resubmission keeps a batch open |
-//! | `next_batch` | When a list that overlaps an ended batch gets its own |
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
 //! | `descendants` | Which jobs follow a member into and out of a batch |
 //! | `lineage` | Which run and which keyed job a job belongs to, whatever its groups are |
 //! | `sharing` | How long a keyed job with several submitters stays |
-//! | `owners` | Which keyed jobs have filled a batch, and whether it still has their jobs |
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
 //! | `callbacks` | Which batches a dependency waits for |
@@ -30,10 +27,7 @@ mod halt;
 mod inputs;
 mod join;
 mod lineage;
-mod next_batch;
 mod outdated_callbacks;
-mod owners;
-mod reopen;
 mod repeated_runs;
 mod runs;
 mod sharing;
@@ -46,11 +40,13 @@ use std::{
 
 use raftq_types::{access::Role, ids::JobId};
 
+pub use self::callbacks::is_callback_of;
 pub use self::descendants::DisplacedJob;
 pub use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
     context::ApplyContext,
     migrate::replay::batch_members::InheritedPlaces,
+    query::group_names::{NamedGroup, Submitters},
     rows::{
         batches::{Batch, BatchId, BatchRole, Lineage, Membership, SHARED_OWNER},
         keys,
@@ -79,7 +75,9 @@ pub struct BatchContext {
     /// Jobs with a failure limit that have begun to wait.
     arrivals: BTreeSet<JobId>,
     /// The batches of the run that submits the current job, by group.
-    run_batches: BTreeMap<Arc<str>, BatchId>,
+    pub run_batches: BTreeMap<Arc<str>, BatchId>,
+    /// Whether retention is deleting jobs.
+    is_retention: bool,
     /// The last job that submitted jobs and its schedule, so that its spec is read only once.
     last_sender: Option<(JobId, Option<Arc<str>>)>,
     /// The same for the lineage that it passes on.
@@ -95,14 +93,33 @@ impl ApplyContext<'_> {
         result
     }
 
-    /// Ends the group's batches whose jobs the request may change. Returns whether there is such a batch.
-    pub fn end_batches(&mut self, group: &Arc<str>) -> bool {
-        self.adopt_legacy_totals(group);
-        let mut batches = self.state.current_batches(self.rows, group);
-        batches.retain(|batch| self.can_change_batch(batch));
-        let has_batch = !batches.is_empty();
-        batches.into_iter().for_each(|batch| self.save_batch(Batch { has_ended: true, is_reset: true, ..batch }));
-        has_batch
+    /// Runs `delete`, and lets each batch go with its last job.
+    pub fn as_retention(&mut self, delete: impl FnOnce(&mut Self)) {
+        self.batches.is_retention = self.state.rules().explicit_batches;
+        delete(self);
+        self.batches.is_retention = false;
+    }
+
+    /// Lets the group's next job start a new batch, unless a member is live. Returns whether the name means a batch that
+    /// the request may end.
+    pub fn end_batches(&mut self, name: &Arc<str>) -> bool {
+        self.adopt_legacy_totals(name);
+        if !self.state.rules().explicit_batches {
+            return self.reset_batches(name);
+        }
+
+        let NamedGroup { submitters, mut batches, .. } =
+            self.state.named_group(self.rows, name, Some(&self.principal), None);
+        let owner = self.state.batch_owner(Some(&self.principal));
+        let is_own = |batch: &Batch| owner == SHARED_OWNER || [owner, SHARED_OWNER].contains(&&*batch.owner);
+        batches.retain(|batch| (submitters != Submitters::All || is_own(batch)) && self.can_change_batch(batch));
+
+        for batch in &batches {
+            if !self.state.dependencies.batches.is_live(batch.id) {
+                self.retire_batch(batch.id);
+            }
+        }
+        !batches.is_empty()
     }
 
     /// Returns whether the request may take a member out of this batch.
@@ -110,7 +127,7 @@ impl ApplyContext<'_> {
         *batch.owner == *SHARED_OWNER || self.can_change_batch(batch)
     }
 
-    fn can_change_batch(&self, batch: &Batch) -> bool {
+    pub fn can_change_batch(&self, batch: &Batch) -> bool {
         let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
         let token = &rights.token;
         let user = if token.speaks_for_others { &self.principal } else { &token.user };
@@ -126,7 +143,7 @@ impl ApplyContext<'_> {
         self.state.changes.put(keys::Batch(batch.id), Box::new(batch));
     }
 
-    fn edit_batch(&mut self, id: BatchId, edit: impl FnOnce(&mut Batch)) {
+    pub fn edit_batch(&mut self, id: BatchId, edit: impl FnOnce(&mut Batch)) {
         let mut batch = self.batch(id);
         edit(&mut batch);
         self.save_batch(batch);

@@ -117,7 +117,7 @@ impl ApplyContext<'_> {
 
     /// Returns whether a member is a callback of its group, or waits for one. If such a member outdated the callback,
     /// the two would repeat each other with every resubmission.
-    pub(super) fn follows_callback(&self, batch: BatchId, member: &Spec) -> bool {
+    pub fn follows_callback(&self, batch: BatchId, member: &Spec) -> bool {
         let group = self.batch(batch).group;
         if awaits_group(member, &group) {
             return true;

@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use raftq_types::{
     ids::JobId,
-    job::{Job, Origin, Spec, dependency::group_dependencies},
+    job::{Origin, Spec, dependency::group_dependencies},
     limits,
 };
 
@@ -22,7 +22,6 @@ use crate::{
         batches::{Batch, BatchId, BatchRole, Membership, NO_GROUP, ScheduleRun},
         keys,
     },
-    state::batches::Activity,
 };
 
 impl ApplyContext<'_> {
@@ -46,13 +45,16 @@ impl ApplyContext<'_> {
         true
     }
 
-    /// If a run submits this spec, makes the run's batches the current batches until [`Self::leave_run`].
-    pub(super) fn enter_run(&mut self, spec: &Spec, origin: Option<Origin>) {
+    /// If job `id` is a run's job or a run submits it, makes the run's batches the current batches until [`Self::leave_run`].
+    pub(super) fn enter_run(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
         self.leave_run();
         if spec.groups.is_empty() {
             return;
         }
-        let Some(run) = self.sending_run(origin) else { return };
+        let is_explicit = self.state.rules().explicit_batches;
+        let own_run = spec.schedule.clone().filter(|_| is_explicit && origin.is_none());
+        let own_run = own_run.map(|schedule| ScheduleRun { job: id, schedule });
+        let Some(run) = self.sending_run(origin).or(own_run) else { return };
         let owner = self.owner_of(spec);
 
         // In a group to which the run's own job belongs, the new job is a descendant of that job.
@@ -64,6 +66,26 @@ impl ApplyContext<'_> {
         for group in spec.groups.iter().filter(|group| !inherited.contains(group)) {
             let batch = self.open_run_batch(&run, group, &owner);
             self.batches.run_batches.insert(group.clone(), batch);
+        }
+        for group in spec.groups.iter().filter(|group| inherited.contains(group)) {
+            self.enter_run_batch(run.job, group, &owner);
+        }
+    }
+
+    /// Runs `change` with the group's batch of the run that `sender` belongs to as the current batch.
+    pub fn in_run_of<T>(&mut self, sender: Option<JobId>, group: &Arc<str>, change: impl FnOnce(&mut Self) -> T) -> T {
+        let owner = self.state.batch_owner(Some(&self.principal)).into();
+        sender.inspect(|sender| self.enter_run_batch(*sender, group, &owner));
+        let result = change(self);
+        self.leave_run();
+        result
+    }
+
+    fn enter_run_batch(&mut self, job: JobId, group: &Arc<str>, owner: &Arc<str>) {
+        if self.state.rules().explicit_batches
+            && let Some(batch) = self.state.run_batch(self.rows, job, group, owner)
+        {
+            self.batches.run_batches.insert(group.clone(), batch.id);
         }
     }
 
@@ -98,7 +120,7 @@ impl ApplyContext<'_> {
             return;
         }
 
-        self.enter_run(submitted, submitted.origin);
+        self.enter_run(id, submitted, submitted.origin);
         if let Some(membership) = self.place_in_run(submitted, submitted.origin) {
             let spec = self.spec(id).expect("a live job has a spec");
             self.take_place(id, &spec, membership);
@@ -107,12 +129,18 @@ impl ApplyContext<'_> {
     }
 
     /// Returns whether job `id` belongs only to the runs of other scheduled times than this spec's. For a spec from
-    /// outside a run, returns whether the job is a callback that a run still needs.
+    /// outside a run, returns whether the job belongs to any run.
     pub fn is_of_other_run(&mut self, id: JobId, submitted: &Spec) -> bool {
         if !self.state.rules().runs_own_jobs {
             return false;
         }
-        let Some(run) = self.sending_run(submitted.origin) else { return self.serves_earlier_run(id) };
+        let Some(run) = self.sending_run(submitted.origin) else {
+            return if self.state.rules().explicit_batches {
+                self.first_of_chain(id).is_some_and(|first| self.state.lineage(self.rows, first).run.is_some())
+            } else {
+                self.serves_earlier_run(id)
+            };
+        };
 
         let memberships = self.places_of(id).into_iter();
         let runs: Vec<_> = memberships
@@ -133,7 +161,11 @@ impl ApplyContext<'_> {
         let mut bindings: Vec<(Arc<str>, BatchId)> = Vec::new();
         for (_, group) in group_dependencies(spec) {
             let is_own = self.state.run_batch(self.rows, run.job, &group, &owner).is_some()
-                || self.current_batch(&group, &owner).is_some_and(|batch| self.is_of_schedule(batch.id, &run.schedule));
+                || if self.state.rules().explicit_batches {
+                    self.state.is_filled_by(self.rows, &group, &owner, &run.schedule)
+                } else {
+                    self.is_current_batch_of_schedule(&group, &owner, &run.schedule)
+                };
             if is_own && bindings.iter().all(|(bound, _)| *bound != group) {
                 let batch = self.open_run_batch(&run, &group, &owner);
                 bindings.push((group, batch));
@@ -172,7 +204,7 @@ impl ApplyContext<'_> {
             self.adopt_legacy_totals(group);
 
             // A batch without a last member would not be its owner's batch, and any later callback has a higher ID.
-            Batch { last_member: Some(JobId(0)), ..self.start_batch(last_job, group, owner) }
+            Batch { last_member: Some(JobId(0)), ..self.start_batch(last_job, group, owner, run.as_ref()) }
         };
 
         let id = batch.id;
@@ -182,22 +214,18 @@ impl ApplyContext<'_> {
         id
     }
 
-    /// Returns whether job `id` is about to process a run's batch that a new callback would not receive. After a
-    /// failure, the job would wait indefinitely, so a script that repeats the work must be able to replace it.
-    fn serves_earlier_run(&self, id: JobId) -> bool {
-        if self.live_job(id).is_none_or(Job::awaits_retry) || self.state.lineage(self.rows, id).run.is_none() {
-            return false;
-        }
-
-        self.state.bindings(self.rows, id).into_iter().any(|(_, batch)| {
-            self.read(keys::DeclaredBatch(batch)).flatten().is_some()
-                && self.batch(batch).is_replaced
-                && self.state.dependencies.batches.first_rank(batch, Activity::Failed).is_none()
-        })
+    pub fn run_key(&self, run: &ScheduleRun, owner: &str) -> Arc<str> {
+        run.key(self.read(keys::RunRecord(run.job)).and_then(|record| record.slot), owner)
     }
 
-    fn is_of_schedule(&self, batch: BatchId, schedule: &Arc<str>) -> bool {
-        self.read(keys::DeclaredBatch(batch)).flatten().is_some_and(|run| run.schedule == *schedule)
+    /// Takes the batches of a run that its schedule has forgotten out of their groups' names, which bounds their number.
+    pub fn retire_run_batches(&mut self, run: JobId) {
+        if self.state.rules().explicit_batches {
+            let batches = self.state.changes.scan_prefix(self.rows, keys::CountedRunBatch(run, 0));
+            for batch in batches.map_all(|keys::CountedRunBatch(_, batch), _| batch) {
+                self.retire_batch(batch);
+            }
+        }
     }
 
     pub fn owner_of(&self, spec: &Spec) -> Arc<str> {
@@ -205,7 +233,7 @@ impl ApplyContext<'_> {
     }
 
     /// Returns the run that submits a job, itself or through one of its descendants.
-    pub(super) fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
+    pub fn sending_run(&mut self, origin: Option<Origin>) -> Option<ScheduleRun> {
         let job = self.sender(origin).filter(|_| self.state.rules().runs_own_batches)?;
         if self.batches.last_sender.as_ref().is_none_or(|(last, _)| *last != job) {
             let schedule = self.spec(job).and_then(|spec| spec.schedule.clone());

@@ -1,7 +1,7 @@
 //! The totals and failure limits of groups at feature level 11.
 //!
 //! Live members are counted in memory. Finished members are counted in one row per group, which describes the group's
-//! current *batch*. A job that is submitted after the group has been idle for [`limits::GROUP_IDLE_MS`] starts a new
+//! current *batch*. A job that is submitted after the group has been idle for [`GROUP_IDLE_MS`] starts a new
 //! batch, so yesterday's failure does not fail today's run. Each counted job records its batch, so that retrying or
 //! deleting the job corrects exactly the totals that include it.
 
@@ -11,10 +11,10 @@ use raftq_types::{
     command::panic_record::BackgroundTask,
     ids::JobId,
     job::{Job, Suspension},
-    limits,
     totals::Ends,
 };
 
+use crate::migrate::replay::implicit_batches::GROUP_IDLE_MS;
 use crate::{
     context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
     query::groups::MAX_FAILS_SOURCE,
@@ -32,9 +32,8 @@ impl ApplyContext<'_> {
             return;
         }
         for group in groups {
-            let is_old = |totals: Box<GroupTotals>| {
-                self.wall().0.saturating_sub(totals.last_finished_at.0) >= limits::GROUP_IDLE_MS
-            };
+            let is_old =
+                |totals: Box<GroupTotals>| self.wall().0.saturating_sub(totals.last_finished_at.0) >= GROUP_IDLE_MS;
             if !self.state.dependencies.groups.is_active(group)
                 && self.state.group_totals(self.rows, group).is_some_and(is_old)
             {

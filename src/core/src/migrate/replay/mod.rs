@@ -6,6 +6,7 @@ pub mod cardinality;
 pub mod claim;
 pub mod counters;
 mod group_totals;
+pub mod implicit_batches;
 pub mod kick;
 mod outcomes;
 pub mod pause_role;

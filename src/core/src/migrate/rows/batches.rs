@@ -18,7 +18,7 @@ use crate::{
     },
     rows::{
         GroupEntry,
-        batches::{BatchId, BatchRole, LegacyMembers, Membership, SHARED_OWNER},
+        batches::{Batch, BatchId, BatchRole, LegacyMembers, Membership, SHARED_OWNER},
         keys,
     },
 };
@@ -54,6 +54,18 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Before feature level 16, the batch of a user's latest run was stored as that user's batch.
+    pub fn adopt_run_batch(&mut self, group: &Arc<str>, owner: &Arc<str>) {
+        let key = keys::CurrentBatch(group.clone(), owner.clone());
+        let Some(id) = self.read(key.clone()) else { return };
+        let Some(run) = self.state.run_of(self.rows, id) else { return };
+
+        let batch = Batch { run_key: Some(self.run_key(&run, owner)), ..self.batch(id) };
+        self.state.changes.delete(key);
+        self.state.changes.put(batch.current_key(), id);
+        self.save_batch(batch);
+    }
+
     pub fn adopt_legacy_totals(&mut self, group: &Arc<str>) {
         if self.state.group_totals(self.rows, group).is_some() {
             self.adopt_group(group);
@@ -61,7 +73,7 @@ impl ApplyContext<'_> {
     }
 
     fn adopt_group(&mut self, group: &Arc<str>) -> BatchId {
-        let mut batch = self.start_batch(JobId(0), group, &SHARED_OWNER.into());
+        let mut batch = self.start_batch(JobId(0), group, &SHARED_OWNER.into(), None);
         if let Some(totals) = self.state.group_totals(self.rows, group) {
             self.state.changes.delete(keys::GroupTotals(group.clone()));
             let mut ends = Ends::default();

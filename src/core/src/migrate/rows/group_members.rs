@@ -2,6 +2,7 @@
 
 use raftq_types::{ids::JobId, job::Job, limits};
 
+use crate::migrate::replay::implicit_batches::GROUP_IDLE_MS;
 use crate::{
     context::ApplyContext,
     migrate::replay::kick,
@@ -23,7 +24,7 @@ fn count(context: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
     let Some(spec) = context.spec(job.id) else { return };
     let age_ms = progress.started_at.0.saturating_sub(job.ended_at.time().unwrap_or_default().0);
     for group in &spec.groups {
-        let is_current = age_ms < limits::GROUP_IDLE_MS || context.state.dependencies.groups.is_active(group);
+        let is_current = age_ms < GROUP_IDLE_MS || context.state.dependencies.groups.is_active(group);
         let is_counted = context.read(keys::Group(group.clone(), job.id)) != Some(GroupEntry::Listed);
         if !is_current || is_counted || kick::replacement_reason(context.view(), job).is_some() {
             continue;

@@ -447,7 +447,6 @@ async fn fill(leader: &Node) {
     mailbox::continued_entity(leader).await;
     batches(leader).await;
     runs::submit_from_run(leader).await;
-    runs::repair_ended_batch(leader).await;
     devices(leader).await;
     applications(leader).await;
     tokens(leader).await;

@@ -2,9 +2,14 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 39] = [
+pub const UNSET_FIELDS: [&str; 44] = [
     ".Batch.finished.fair.error",
+    ".Batch.has_ended",
+    ".Batch.is_outdated",
+    ".Batch.is_reset",
     ".Batch.legacy",
+    ".Batch.legacy.Extended[]",
+    ".Batch.legacy.Extended[][]",
     ".Batch.owner",
     ".BatchSpan[][].inherited_rank",
     ".CapableWorker[].queues",
@@ -46,8 +51,9 @@ pub const UNSET_FIELDS: [&str; 39] = [
 
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
 /// table, at an older level, or with keyed jobs.
-pub const UNWRITTEN_KINDS: [&str; 14] = [
+pub const UNWRITTEN_KINDS: [&str; 15] = [
     "BatchOwners",
+    "NextBatch",
     "LimitUsedAt",
     "DiscardedRuns",
     "MovingDependents",

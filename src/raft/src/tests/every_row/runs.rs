@@ -40,19 +40,3 @@ pub async fn submit_from_run(leader: &Node) {
     submit(job(Origin::RunningJob(run), Some(JobRef::Group("run".into())))).await;
     call(leader, run, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
 }
-
-/// Leaves a batch with a hidden next batch.
-pub async fn repair_ended_batch(leader: &Node) {
-    let member = spec(|spec| {
-        spec.groups = [Arc::from("window")].into();
-        spec.unique = Some("day".into());
-    });
-    let submit = Command::Submit { jobs: vec![Ok(member)], atomic: true };
-    let response = propose_ok(leader, submit.clone()).await;
-    let CommandResponse::Submitted(submitted) = response else { panic!("{response:?}") };
-    let ids = submitted.into_iter().flatten().map(|job| job.id).collect();
-
-    propose_ok(leader, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }).await;
-    propose_ok(leader, Command::EndBatch { group: "window".into() }).await;
-    propose_ok(leader, submit).await;
-}

@@ -9,11 +9,16 @@ use tokio::time::Instant;
 
 use super::{ApiRequest, run_blocking};
 use crate::http::{auth::audit, error::ApiError, state::request_summary};
+use crate::views::jobs::select::Requester;
 
 /// How long a read continues after its client has stopped sending. Such a client may still be listening, as `nc -N` is.
 const HALF_CLOSE_GRACE: Duration = Duration::from_secs(1);
 
 impl ApiRequest {
+    pub fn requester(&self) -> Result<Requester, ApiError> {
+        Ok(Requester { user: self.context.principal.clone(), job: super::headers::parent_job(&self.headers)? })
+    }
+
     /// Returns a view of the state at the consistency level that the client requested.
     pub async fn view(&self) -> Result<StateView, ApiError> {
         self.view_at(self.context.consistency, 0, self.context.deadline).await

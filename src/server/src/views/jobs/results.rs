@@ -13,12 +13,7 @@ use raftq_types::{
     job::{JobRef, Status},
 };
 
-use super::{
-    downstream_members::DownstreamMembers,
-    page::PageBudget,
-    read,
-    select::{current_members, latest_job},
-};
+use super::{downstream_members::DownstreamMembers, page::PageBudget, read, select::latest_job};
 use crate::views::read_scope::ReadScope;
 
 /// The number of group members that are read at a time.
@@ -139,7 +134,7 @@ impl<'a> ResultReader<'a> {
                     !parts.job.extras().waits
                         || downstream_members.as_mut().is_none_or(|later| !later.contains(&*jobs.rows, id))
                 });
-                let mut parts = parts.and_then(|parts| self.with_result(&*jobs.rows, name, parts));
+                let mut parts = parts.and_then(|parts| self.with_result(&*jobs.rows, members.group(), parts));
                 let is_hidden = parts.take_if(|parts| !self.is_visible(&*jobs.rows, parts)).is_some();
 
                 let group = self.dependent.map(|_| name.to_string());
@@ -159,7 +154,10 @@ impl<'a> ResultReader<'a> {
             Some(id) => {
                 self.view.with_state(|reading| reading.state().awaited_members(&**reading.rows(), name, id, user))
             }
-            None => current_members(self.view, name, user, self.sender),
+            None => self.view.with_state(|reading| {
+                let (state, rows) = (reading.state(), &**reading.rows());
+                state.named_group(rows, name, user, self.sender).members(state, rows)
+            }),
         }
     }
 
@@ -181,8 +179,7 @@ impl<'a> ResultReader<'a> {
     /// because anyone can name a group, and would otherwise learn how many jobs other users have there.
     fn is_expected(&self, rows: &dyn RowReader, members: &ResultMembers, id: JobId) -> bool {
         let batches = read_memberships(rows, id).into_iter().map(|place| place.batch);
-        let mut listed =
-            batches.filter(|id| members.batches().contains(id)).filter_map(|id| rows.read(keys::Batch(id)));
+        let mut listed = batches.filter(|id| members.has_batch(*id)).filter_map(|id| rows.read(keys::Batch(id)));
         listed.any(|batch| Some(&*batch.owner) == self.user.as_deref())
     }
 

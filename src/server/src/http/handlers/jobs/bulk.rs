@@ -7,6 +7,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, Patch, decode_bulk};
+use raftq_core::query::group_names::Submitters;
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Command, IdempotencyKey},
@@ -33,7 +34,7 @@ use crate::{
             response::{JsonResponse, JsonResult},
         },
     },
-    views::jobs::select::Purpose,
+    views::jobs::select::{Purpose, Selection},
 };
 
 /// The maximum number of rejections that a response lists. All rejections are counted.
@@ -42,7 +43,7 @@ const REJECTIONS_MAX: usize = 100;
 /// The state machine skips a job that changed between selection and apply. The call then selects and proposes the job
 /// again in another round. After the last round, the job is reported as rejected.
 pub(super) const ROUNDS_MAX: u64 = 8;
-/// Identifies the proposal that follows the rounds of a cancellation or deletion.
+/// Identifies the proposal that follows the rounds of a deletion.
 const END_BATCH_PART: u64 = ROUNDS_MAX;
 /// Identifies the first of the proposals that precede the rounds of a large cancellation.
 const FIRST_WAITERS_PART: u64 = END_BATCH_PART + 1;
@@ -93,15 +94,16 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     };
     call.leader_only().await?;
     let cursor = BulkCursor::parse(&request, &verb)?;
-    let mut selection = BulkSelection::parse(&call, &request, &verb, cursor)?;
+    let mut selection = BulkSelection::parse(&call, &request, &verb, cursor).await?;
     if matches!(per_job, Some(PerJobAction::RetryFrom(_))) {
         selection.selection.default_to_failed_jobs();
     }
 
     let is_named = selection.named.is_some();
+    let deleted_group = deleted_group(&request, &selection.selection);
     let bulk = BulkCall { call: &call, request: &request, per_job, selection, cursor, proposals: 0 };
     let BulkOutcome { index, answer, mut results, .. } = bulk.run().await?;
-    if let Some(group) = discarded_group(&request, &verb).filter(|_| answer.next.is_none()) {
+    if let Some(group) = deleted_group.filter(|_| answer.next.is_none()) {
         end_batch(&call, group).await?;
     }
     if is_named && !request.dry_run {
@@ -125,10 +127,16 @@ fn decode_request(body: &[u8]) -> Result<(BulkRequest, Option<PerJobAction>), Re
     Ok((request, per_job))
 }
 
-/// Returns the group that the request cancels or deletes as a whole.
-fn discarded_group<'a>(request: &'a BulkRequest, verb: &Command) -> Option<&'a str> {
-    let discards = matches!(verb, Command::Cancel { .. } | Command::Delete { .. }) && !request.dry_run;
-    request.select.get("group")?.as_str().filter(|_| discards && request.select.len() == 1)
+/// Returns the group that the request deletes as a whole. A run keeps its batch.
+fn deleted_group<'a>(request: &'a BulkRequest, selection: &Selection) -> Option<&'a str> {
+    let is_whole = request.select.keys().all(|field| ["group", "archived"].contains(&field.as_str()));
+    let is_of_run =
+        selection.selector.meaning.as_ref().is_some_and(|meaning| matches!(meaning.submitters, Submitters::Run(_)));
+    let deletes = selection.purpose == Purpose::Delete && !request.dry_run && is_whole;
+
+    // A qualified name states the run, whereas the command would not know which run has sent it.
+    let name = request.select.get("group")?.as_str()?;
+    (deletes && !(is_of_run && selection.selector.group.as_deref() == Some(name))).then_some(name)
 }
 
 /// A group without a batch is not an error here, because the selection can be empty.

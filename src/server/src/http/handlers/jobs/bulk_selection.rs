@@ -89,7 +89,7 @@ impl BulkChunk {
 }
 
 impl BulkSelection {
-    pub fn parse(
+    pub async fn parse(
         call: &ApiRequest,
         request: &BulkRequest,
         verb: &Command,
@@ -107,7 +107,11 @@ impl BulkSelection {
             (_, Command::Delete { .. }) => Purpose::Delete,
             (_, other) => unreachable!("no bulk action proposes {other:?}"),
         };
-        let (selection, named) = parse_selection(call, &request.select, purpose)?;
+        let (mut selection, named) = parse_selection(call, &request.select, purpose)?;
+        if selection.selector.group.is_some() {
+            let resolve = move |view: &StateView| Ok(selection.resolve_group(view).map(|()| selection)?);
+            selection = call.run_reader(call.view().await?, resolve).await?;
+        }
 
         let can_fall_back_to_holds = request.act.verb() == Some("kick") && named.is_none() && request.after.is_none();
         Ok(Self { named, selection, can_fall_back_to_holds })
@@ -212,7 +216,7 @@ impl BulkSelection {
         let can_fall_back_to_holds = self.can_fall_back_to_holds;
 
         let reader = call.run_reader(view, move |view| {
-            let selector = selection.current_selector(view);
+            let selector = selection.current_selector();
             let mut page = selector.page(view, cursor.start(), limit, &[]);
             page.jobs.retain(|parts| cursor.contains(parts.job.id));
             let next = page.next.filter(|next| cursor.contains(*next));

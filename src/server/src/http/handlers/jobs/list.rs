@@ -19,7 +19,7 @@ use crate::{
     http::{
         error::ApiError,
         request::{
-            ApiRequest, headers,
+            ApiRequest,
             params::QueryParams,
             response::{JsonResponse, JsonResult},
             run_blocking,
@@ -27,10 +27,7 @@ use crate::{
     },
     views::jobs::{
         list::{LIMIT_MAX, ListMode, ListRequest},
-        select::{
-            IdCursor, JobSelector, MemberFilter, MemberScope, PriorityCursor, SelectorParams, current_members,
-            parse_ids,
-        },
+        select::{IdCursor, JobSelector, MemberFilter, MemberScope, PriorityCursor, SelectorParams, parse_ids},
     },
 };
 
@@ -54,7 +51,7 @@ pub async fn list(
     if members.is_some_and(|scope| scope != MemberScope::Current) && params.group.is_none() {
         return Err(ApiError::invalid("members", "requires `group`"));
     }
-    let parent_job = headers::parent_job(&call.headers)?;
+    let requester = call.requester()?;
     // Archiving never changes which jobs make up a batch.
     let archived = params.archived.or(Some(members == Some(MemberScope::Batch)));
     let mut request = call.with_times(|times| parse_query(JobListQuery { archived, ..params }, times))?;
@@ -76,17 +73,18 @@ pub async fn list(
     let is_small = matches!(&request.listing, ListMode::ExplicitIds { ids, .. } if ids.len() <= INLINE_IDS_MAX)
         && request.selection.filter.is_none()
         && request.selection.words.is_none()
+        && request.selection.group.is_none()
         && members.is_none();
 
     loop {
         waiter.iter_mut().for_each(ListWaiter::mark_unchanged);
         let mut page_request = request.clone();
-        let user = call.context.principal.clone();
+        let requester = requester.clone();
         let mut read = move || {
-            if let Some((scope, group)) = members.zip(page_request.selection.group.as_deref()) {
-                let batch = current_members(&view, &group.into(), Some(&user), parent_job);
-                page_request.selection.members = Some(MemberFilter { scope, batch });
-            }
+            let selection = &mut page_request.selection;
+            selection.resolve_group(&view, &requester);
+            selection.members =
+                members.zip(selection.current_members()).map(|(scope, batch)| MemberFilter { scope, batch });
             let page = page_request.execute(&view);
             if page.value.jobs.is_empty() {
                 return Ok(ControlFlow::Continue(page));

@@ -9,16 +9,14 @@ use crate::{
     http::{
         error::ApiError,
         request::{
-            ApiRequest, headers,
+            ApiRequest,
             params::QueryParams,
             response::{JsonResponse, JsonResult},
         },
     },
     views::jobs::{
         list::LIMIT_MAX,
-        select::{
-            IdCursor, JobSelector, Purpose, Requester, Selection, SelectionForm, SelectorParams, Treatment, parse_ids,
-        },
+        select::{IdCursor, JobSelector, Purpose, Selection, SelectionForm, SelectorParams, Treatment, parse_ids},
     },
 };
 
@@ -51,10 +49,14 @@ pub async fn select(QueryParams(query): QueryParams<SelectQuery>, call: ApiReque
         archived: query.archived,
         ..SelectorParams::default()
     };
-    let selection = build_selection(&call, params, purpose)?;
+    let mut selection = build_selection(&call, params, purpose)?;
 
     let view = call.view().await?;
-    call.run_reader(view, move |view| Ok(read_page(view, &selection, JobId(after)))).await
+    call.run_reader(view, move |view| {
+        selection.resolve_group(view)?;
+        Ok(read_page(view, &selection, JobId(after)))
+    })
+    .await
 }
 
 /// Parses the `select` field of a request. Also returns the IDs that it lists.
@@ -74,12 +76,11 @@ fn build_selection(call: &ApiRequest, params: SelectorParams, purpose: Purpose) 
 
     let conditions = call.with_times(|times| Ok(params.parse(times)?))?;
     let selector = JobSelector { scope: call.read_scope(), redaction: call.redaction(), ..conditions };
-    let requester = Requester { user: call.context.principal.clone(), job: headers::parent_job(&call.headers)? };
-    Ok(Selection::new(purpose, form, selector, requester))
+    Ok(Selection::new(purpose, form, selector, call.requester()?))
 }
 
 fn read_page(view: &StateView, selection: &Selection, after: JobId) -> JsonResponse<SelectResponse> {
-    let page = selection.current_selector(view).page(view, IdCursor::After(after), LIMIT_MAX, &[]);
+    let page = selection.current_selector().page(view, IdCursor::After(after), LIMIT_MAX, &[]);
     let mut response = SelectResponse { next: page.next.map(|id| id.to_string()), ..SelectResponse::default() };
 
     for job in page.jobs.iter().map(|parts| &parts.job) {

@@ -1,31 +1,19 @@
 //! Proposes a submission and builds its response.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{Submission, SubmitAnswer, SubmitResult, command_directory, long_commands, status_of};
-use raftq_core::rows::{RowReader, batches::BatchOwners};
+use raftq_api::{Submission, SubmitAnswer, SubmitResult, long_commands, status_of};
 use raftq_raft::{CommittedResponse, Consistency};
-use raftq_types::{
-    applied::CommandResponse,
-    ids::JobId,
-    job::{Spec, dependency::group_dependencies},
-    refusal::Refusal,
-};
+use raftq_types::{applied::CommandResponse, job::Spec, refusal::Refusal};
 
 use super::{environments::inline_environments, limit_differences::RequestedLimits, unique_keys};
 use crate::http::{
     error::ApiError,
     request::{ApiRequest, response::JsonResponse},
 };
-use crate::views::jobs::read;
 
 /// Enough for the JSON of an accepted job's result.
 const RESULT_BYTES: usize = 64;
-/// The number of awaited groups that are checked for the jobs of other users.
-const AWAITED_GROUPS_MAX: usize = 16;
 
 /// A committed submission.
 pub struct SubmittedJobs {
@@ -35,8 +23,6 @@ pub struct SubmittedJobs {
     keyed_specs: Vec<Option<Arc<Spec>>>,
     limits: RequestedLimits,
     long_command_queues: BTreeSet<Arc<str>>,
-    /// The position of the first job that depends on each group.
-    callbacks: BTreeMap<Arc<str>, usize>,
     is_single_job: bool,
     is_resubmission: bool,
 }
@@ -50,7 +36,6 @@ pub async fn propose(call: &ApiRequest, submission: Submission) -> Result<Submit
     let limits = RequestedLimits::of(&submission);
     let long_command_queues =
         submission.jobs.iter().flatten().filter_map(|spec| long_commands::queue_of(spec)).collect();
-    let callbacks = first_callbacks(&submission);
 
     let committed = propose_or_inline(call, submission).await?;
     let CommandResponse::Submitted(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
@@ -61,7 +46,6 @@ pub async fn propose(call: &ApiRequest, submission: Submission) -> Result<Submit
         keyed_specs,
         limits,
         long_command_queues,
-        callbacks,
         is_single_job,
         is_resubmission,
     })
@@ -71,16 +55,8 @@ impl SubmittedJobs {
     /// A rejected single job gets the error's HTTP status. A batch gets status 200, regardless of the results of the
     /// individual jobs.
     pub async fn into_response(self, call: &ApiRequest) -> JsonResponse<SubmitAnswer> {
-        let Self {
-            index,
-            mut results,
-            keyed_specs,
-            limits,
-            long_command_queues,
-            callbacks,
-            is_single_job,
-            is_resubmission,
-        } = self;
+        let Self { index, mut results, keyed_specs, limits, long_command_queues, is_single_job, is_resubmission } =
+            self;
         let mut warnings = Vec::new();
         if is_resubmission {
             warnings.extend(Box::pin(unique_keys::warn_of_stale_inputs(call, index, &keyed_specs, &results)).await);
@@ -93,10 +69,6 @@ impl SubmittedJobs {
         if !long_command_queues.is_empty() && results.iter().any(|result| result.ok) {
             warnings.extend(pool_warnings(call, index, &long_command_queues).await.unwrap_or_default());
         }
-        if !callbacks.is_empty() {
-            warnings
-                .extend(Box::pin(shared_group_warnings(call, index, &callbacks, &results)).await.unwrap_or_default());
-        }
         response.warnings = (!warnings.is_empty()).then_some(warnings);
 
         response.error = results.first().and_then(|result| result.error.clone()).filter(|_| is_single_job);
@@ -105,74 +77,6 @@ impl SubmittedJobs {
         response.results = results;
         JsonResponse::with_size_hint(&response, list_bytes).with_status_code(status).at_index(index)
     }
-}
-
-fn first_callbacks(submission: &Submission) -> BTreeMap<Arc<str>, usize> {
-    let mut callbacks = BTreeMap::new();
-    for (position, spec) in submission.jobs.iter().enumerate() {
-        for (_, group) in spec.iter().flat_map(|spec| group_dependencies(spec)) {
-            if callbacks.len() < AWAITED_GROUPS_MAX {
-                callbacks.entry(group).or_insert(position);
-            }
-        }
-    }
-    callbacks
-}
-
-/// Two operators can pick the same name for their groups, and each callback then receives the jobs of both. Two jobs can
-/// pick the same keys, and a callback then receives the jobs of only one.
-async fn shared_group_warnings(
-    call: &ApiRequest,
-    index: u64,
-    callbacks: &BTreeMap<Arc<str>, usize>,
-    results: &[SubmitResult],
-) -> Option<Vec<String>> {
-    let view = call.command_view(Consistency::Local, index, call.context.deadline).await.ok()?;
-    let user = &call.context.principal;
-
-    let mut warnings = Vec::new();
-    for (group, position) in callbacks {
-        let Some(id) = results.get(*position).and_then(|result| result.id) else { continue };
-        if view.with_state(|reading| reading.state().awaits_other_users(&**reading.rows(), group, id, user)) {
-            warnings.push(format!(
-                "job {id} also receives the jobs of another user in group `{group}`; if that is another project, use \
-                 another group"
-            ));
-        }
-
-        view.with_state(|reading| {
-            let rows = &**reading.rows();
-            if let Some(owners) = reading.state().awaited_owners(rows, group, id, user) {
-                warnings.extend(missing_jobs_warning(&owners, group, id));
-                warnings.extend(other_project_warning(rows, &owners, group, user));
-            }
-        });
-    }
-    Some(warnings)
-}
-
-fn missing_jobs_warning(owners: &BatchOwners, group: &str, callback: JobId) -> Option<String> {
-    let owner = owners.overridden.into_iter().flatten().next()?;
-    Some(format!(
-        "job {callback} does not receive everything that job {owner} submitted to group `{group}`; if several jobs fill one \
-         group, give them different keys, omit --prune, --once and --new-batch, and rerun them"
-    ))
-}
-
-/// A job's own warning about another directory reaches only its log.
-fn other_project_warning(rows: &dyn RowReader, owners: &BatchOwners, group: &str, user: &str) -> Option<String> {
-    let directory_of = |id: JobId| {
-        let spec = read::stored_spec(rows, id).filter(|spec| spec.submitted_by.as_deref() == Some(user))?;
-        command_directory(&spec)
-    };
-    let earlier = directory_of(owners.unrelated?)?;
-    let later = directory_of(owners.last?)?;
-
-    (earlier != later).then(|| {
-        format!(
-            "jobs of both {earlier} and {later} have filled group `{group}`; if those are two projects, use two groups"
-        )
-    })
 }
 
 /// Read errors are ignored, because the jobs have already been submitted.

@@ -23,9 +23,11 @@ pub async fn failures(
     QueryParams(params): QueryParams<FailuresQuery>,
     call: ApiRequest,
 ) -> JsonResult<FailuresResponse> {
-    let query = call.with_times(|times| parse_query(&call, params, times))?;
+    let requester = call.requester()?;
+    let mut query = call.with_times(|times| parse_query(&call, params, times))?;
     let view = call.view().await?;
     call.run_reader(view, move |view| {
+        query.selection.resolve_group(view, &requester);
         let result = group_failures(view, &query);
         Ok(JsonResponse::json(&result.value).at_index(result.index))
     })

@@ -2,13 +2,14 @@
 //!
 //! The counts can include several users' jobs, so reading them requires the role that can read every user's jobs.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use raftq_api::{
     GroupListResponse, GroupResetResponse, GroupView, Nothing, ReplaceMembersRequest, ReplaceMembersResponse,
     StartBatchRequest, StartBatchResponse, WAIT_MS_MAX,
     endpoints::{GroupListQuery, GroupQuery, PlanRequest, PlanResponse},
 };
+use raftq_core::query::group_names::QUALIFIER_SEPARATOR;
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::CommandResponse,
@@ -66,7 +67,7 @@ pub async fn show(
     }
 
     let until = Instant::now() + Duration::from_millis(params.wait_ms);
-    let mut waiter = GroupWaiter::new(&call.http.waiters, &name);
+    let mut waiter = GroupWaiter::new(&call.http.waiters, &unqualified(&call, &name).await?);
     let mut view = call.view().await?;
     loop {
         let wanted = name.clone();
@@ -93,6 +94,18 @@ pub async fn show(
         tokio::time::sleep_until(next_read.min(until)).await;
         view = call.view_at(Consistency::Local, index, (until + REREAD_TIME).max(call.context.deadline)).await?;
     }
+}
+
+/// Returns the group whose changes affect a name such as `sweep@alice`.
+async fn unqualified(call: &ApiRequest, name: &str) -> Result<Arc<str>, ApiError> {
+    let name: Arc<str> = name.into();
+    if !name.contains(QUALIFIER_SEPARATOR) {
+        return Ok(name);
+    }
+    let read = move |reader: &GroupReader<'_>, view: &StateView| {
+        view.step(|state, rows| state.named_group(rows, &name, reader.user, reader.sender).group)
+    };
+    Ok(read_groups(call, call.view().await?, read).await?.value)
 }
 
 pub async fn reset(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<GroupResetResponse> {

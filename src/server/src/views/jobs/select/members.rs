@@ -1,13 +1,22 @@
 //! Selects the jobs of a group by their memberships (docs/reference/batches.md).
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_core::{
-    query::batches::ResultMembers,
-    rows::{RowReader, batches::read_memberships},
+    State,
+    query::{
+        batches::ResultMembers,
+        group_names::{NamedGroup, Submitters},
+    },
+    rows::{
+        RowReader,
+        batches::{Batch, SHARED_OWNER, read_memberships},
+    },
 };
 use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Job, refusal::Refusal};
+
+use super::JobSelector;
 
 /// How much of a group's history a list includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,14 +34,70 @@ pub struct MemberFilter {
     pub batch: ResultMembers,
 }
 
-/// Returns the members of the batches that the group's name means to a user, or to the run that sends the request.
-pub fn current_members(view: &StateView, group: &Arc<str>, user: Option<&str>, sender: Option<JobId>) -> ResultMembers {
-    view.with_state(|reading| {
-        let state = reading.state();
-        let rows = &**reading.rows();
-        let run_members = sender.and_then(|run| state.run_members(rows, group, run, user));
-        run_members.unwrap_or_else(|| state.group_members(rows, group, user))
-    })
+/// Who uses a group's name.
+#[derive(Clone, Debug)]
+pub struct Requester {
+    pub user: Arc<str>,
+    /// The running job that sends the request.
+    pub job: Option<JobId>,
+}
+
+/// What the name of a selector's group means to the requester.
+#[derive(Clone, Debug)]
+pub struct GroupMeaning {
+    pub submitters: Submitters,
+    /// The members of their current batches.
+    pub members: ResultMembers,
+}
+
+impl JobSelector {
+    /// Replaces the name in `group` with what it means. Call this once, before reading any jobs.
+    pub fn resolve_group(&mut self, view: &StateView, requester: &Requester) {
+        self.resolve_group_with(view, requester, |_, _| ());
+    }
+
+    /// Like [`Self::resolve_group`], for a command that changes jobs, which leaves other users' jobs alone unless the name
+    /// has a qualifier. Returns the users whose visible jobs it has left out.
+    pub fn resolve_own_group(&mut self, view: &StateView, requester: &Requester) -> BTreeSet<Arc<str>> {
+        let scope = self.scope.clone();
+        let others = self.resolve_group_with(view, requester, |state, named| {
+            let owner = state.batch_owner(Some(&requester.user));
+            let is_foreign = |batch: &Batch| ![owner, SHARED_OWNER].contains(&&*batch.owner);
+            let is_everyones = named.submitters == Submitters::All && state.rules().explicit_batches;
+            if owner == SHARED_OWNER || !is_everyones || !named.batches.iter().any(is_foreign) {
+                return BTreeSet::new();
+            }
+
+            named.submitters = Submitters::Named(owner.into());
+            let in_scope = |queue: &str| scope.as_ref().is_none_or(|scope| scope.includes_jobs_of_others(queue));
+            let foreign = named.batches.extract_if(.., |batch| is_foreign(batch));
+            foreign.filter(|batch| state.batch_counts(batch, in_scope).total() > 0).map(|batch| batch.owner).collect()
+        });
+        others.unwrap_or_default()
+    }
+
+    fn resolve_group_with<T>(
+        &mut self,
+        view: &StateView,
+        requester: &Requester,
+        narrow: impl FnOnce(&State, &mut NamedGroup) -> T,
+    ) -> Option<T> {
+        let name = self.group.take()?;
+        view.with_state(|reading| {
+            let (state, rows) = (reading.state(), &**reading.rows());
+            let mut named = state.named_group(rows, &name, Some(&requester.user), requester.job);
+            let result = narrow(state, &mut named);
+
+            self.group = Some(named.group.to_string());
+            self.meaning = Some(GroupMeaning { members: named.members(state, rows), submitters: named.submitters });
+            Some(result)
+        })
+    }
+
+    /// Returns the members of the batches that the resolved name means.
+    pub fn current_members(&self) -> Option<ResultMembers> {
+        self.meaning.as_ref().map(|meaning| meaning.members.clone())
+    }
 }
 
 impl MemberScope {
@@ -58,9 +123,8 @@ impl MemberFilter {
 
     /// Returns whether the list includes a job that only a unique key can have made a member.
     pub(super) fn includes_guest(&self, rows: &dyn RowReader, job: &Job) -> bool {
-        let is_member = |batch: &_| self.batch.batches().contains(batch);
         read_memberships(rows, job.id).iter().any(|batch| {
-            is_member(&batch.batch)
+            self.batch.has_batch(batch.batch)
                 && batch.is_in_group()
                 && (self.scope == MemberScope::All || !batch.is_superseded(job))
         })

@@ -30,10 +30,10 @@ use raftq_types::{
 };
 
 pub use self::chains::{first_job, latest_job, live_continuation};
-pub use self::members::{MemberFilter, MemberScope, current_members};
+pub use self::members::{GroupMeaning, MemberFilter, MemberScope, Requester};
 use self::params::IndexSet;
 pub use self::params::{SelectorParams, parse_ids};
-pub use self::selection::{Purpose, Requester, Selection, SelectionForm, Treatment};
+pub use self::selection::{Purpose, Selection, SelectionForm, Treatment};
 use super::read;
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
@@ -51,6 +51,8 @@ pub struct JobSelector {
     pub statuses: BTreeSet<Status>,
     pub queue: Option<String>,
     pub group: Option<String>,
+    /// Set by [`Self::resolve_group`].
+    pub meaning: Option<GroupMeaning>,
     /// Decides which jobs belong to `group`, instead of the jobs' own groups.
     pub members: Option<MemberFilter>,
     /// Omits the jobs that were rerun or replaced, or that have continued.
@@ -244,6 +246,9 @@ impl JobSelector {
             (Some(members), true) => members.includes_own(rows, &parts.job),
             (Some(members), false) => members.includes_guest(rows, &parts.job),
         });
+        let has_submitter =
+            |(group, meaning): (&str, &GroupMeaning)| meaning.submitters.have_job(rows, group, parts.job.id);
+        let group = group && self.group.as_deref().zip(self.meaning.as_ref()).is_none_or(has_submitter);
         let index = self.indexes.as_ref().is_none_or(|indexes| spec.index.is_some_and(|index| indexes.contains(index)));
         let key = self.key.as_deref().is_none_or(|key| spec.key.as_ref().is_some_and(|own| *own.name == *key));
         name && key

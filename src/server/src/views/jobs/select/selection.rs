@@ -1,7 +1,7 @@
 //! Which of the matching jobs each command covers, and which it skips. docs/reference/selecting-jobs.md has these rules
 //! as a table.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::collections::BTreeSet;
 
 use raftq_api::endpoints::SkippedJobs;
 use raftq_core::rows::RowReader;
@@ -9,9 +9,10 @@ use raftq_raft::StateView;
 use raftq_types::{
     ids::JobId,
     job::{Job, JobState, Status},
+    refusal::Refusal,
 };
 
-use super::{IdCursor, JobSelector, MemberFilter, MemberScope, current_members};
+use super::{IdCursor, JobSelector, MemberFilter, MemberScope, Requester};
 use crate::views::jobs::read;
 
 /// The number of finished or archived jobs after which a count of skipped jobs stops.
@@ -41,14 +42,6 @@ pub enum SelectionForm {
     Ids,
     /// The request has only conditions. `archived` is what it says about archived jobs.
     Conditions { archived: Option<bool> },
-}
-
-/// Whose batch the name of a group means.
-#[derive(Clone, Debug)]
-pub struct Requester {
-    pub user: Arc<str>,
-    /// The running job that sends the request.
-    pub job: Option<JobId>,
 }
 
 /// What a command does with a matching job.
@@ -94,6 +87,10 @@ impl Purpose {
             Self::Unhold => status == Status::Buried,
             Self::Wait | Self::Cancel | Self::Retry | Self::Hold | Self::Prioritize | Self::Edit => !status.is_final(),
         }
+    }
+
+    fn changes_jobs(self) -> bool {
+        !matches!(self, Self::Show | Self::Logs | Self::Wait)
     }
 
     /// Archiving never changes which jobs make up a batch, but a deletion must not reach further than its user expects.
@@ -148,11 +145,26 @@ impl Selection {
         self.form == SelectionForm::Ids && self.selector.matches_all() && self.purpose != Purpose::Unhold
     }
 
-    /// Returns the selector for the batch that the group's name means by now.
-    pub fn current_selector(&self, view: &StateView) -> JobSelector {
+    /// Decides what the group's name means. A command that would change other users' jobs must name the user or the jobs.
+    pub fn resolve_group(&mut self, view: &StateView) -> Result<(), Refusal> {
+        if !self.purpose.changes_jobs() || self.form == SelectionForm::Ids {
+            self.selector.resolve_group(view, &self.requester);
+            return Ok(());
+        }
+
+        let others = self.selector.resolve_own_group(view, &self.requester);
+        let Some((user, group)) = others.first().zip(self.selector.group.as_ref()) else { return Ok(()) };
+        let message = format!(
+            "'{group}' has jobs of other users; to change a user's jobs, name the group as in '{group}@{user}'"
+        );
+        Err(Refusal::invalid("group", message))
+    }
+
+    /// Returns the selector for the batches that the command covers. Call [`Self::resolve_group`] first.
+    pub fn current_selector(&self) -> JobSelector {
         let mut selector = self.selector.clone();
 
-        let Some(group) = self.selector.group.as_deref() else {
+        let Some(batch) = self.selector.current_members() else {
             selector.only_current |= self.purpose == Purpose::Rerun;
             return selector;
         };
@@ -160,7 +172,6 @@ impl Selection {
             return selector;
         }
 
-        let batch = current_members(view, &group.into(), Some(&self.requester.user), self.requester.job);
         selector.archived_batch = self.leaves_archive_to_command().then(|| batch.clone());
         selector.members = self.purpose.member_scope().map(|scope| MemberFilter { scope, batch });
         selector
@@ -216,7 +227,7 @@ impl Selection {
         if !self.can_skip_history() {
             return skipped;
         }
-        let selector = self.current_selector(view);
+        let selector = self.current_selector();
 
         if self.has_default_states && matches!(self.purpose, Purpose::Retry | Purpose::Wait) {
             let statuses = BTreeSet::from([Status::Error, Status::Canceled]);

@@ -1,4 +1,4 @@
-//! Remembers which keyed jobs have filled a batch. Applies since feature level 15.
+//! Remembers which keyed jobs have filled a batch.
 //!
 //! A kept owner does not submit its jobs again, so whatever its batch loses is missing from every later merge. The batch
 //! therefore stays open for the other owners, and its callbacks get a warning if it loses jobs anyway.
@@ -20,7 +20,7 @@ impl ApplyContext<'_> {
     /// Call this before a new job joins its batches. The jobs of one more sample belong with those of the others.
     ///
     /// A job with a unique key but no revision outlives its owner, so a continued batch would keep its old versions.
-    pub(super) fn continue_merged_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
+    pub fn continue_merged_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
         if spec.groups.is_empty() || spec.unique.is_some() || !self.follows_owner(origin) {
             return;
         }
@@ -37,9 +37,9 @@ impl ApplyContext<'_> {
     }
 
     /// Call this after a new job has joined its batches.
-    pub(super) fn record_owner(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+    pub fn record_owner(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
         let is_merge = spec.revision.is_some() && spec.names_a_group();
-        if spec.groups.is_empty() && !is_merge {
+        if (spec.groups.is_empty() && !is_merge) || self.state.rules().explicit_batches {
             return;
         }
         let lineage = self.inherited_lineage(origin);
@@ -69,7 +69,10 @@ impl ApplyContext<'_> {
     }
 
     /// Call this when a submission replaces or prunes job `id`.
-    pub(super) fn note_overridden_owner(&mut self, batch: BatchId, id: JobId) {
+    pub fn note_overridden_owner(&mut self, batch: BatchId, id: JobId) {
+        if self.state.rules().explicit_batches {
+            return;
+        }
         let Some(owners) = self.owners_of(batch) else { return };
 
         let owner = self.first_of_chain(id).and_then(|first| self.state.lineage(self.rows, first).owner);
@@ -81,7 +84,7 @@ impl ApplyContext<'_> {
     }
 
     /// Call this when batch `new` follows batch `old`, and so leaves the jobs of its owners behind.
-    pub(super) fn note_abandoned_batch(&mut self, old: BatchId, new: BatchId) {
+    pub fn note_abandoned_batch(&mut self, old: BatchId, new: BatchId) {
         let Some(owners) = self.owners_of(old).filter(|owners| owners.is_merged) else { return };
 
         // In an owner's own group, its jobs follow it into the new batch.
@@ -98,7 +101,7 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub(super) fn forget_owners(&mut self, batch: BatchId) {
+    pub fn forget_owners(&mut self, batch: BatchId) {
         if self.owners_of(batch).is_some() {
             self.state.changes.delete(keys::BatchOwners(batch));
         }

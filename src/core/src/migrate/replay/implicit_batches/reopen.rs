@@ -1,14 +1,22 @@
-//! Keeps a batch open for the rest of a list whose first jobs are already its members. Applies since feature level 14.
+//! Keeps a batch open for the rest of a list whose first jobs are already its members.
 //!
 //! A request does not indicate whether more of its list follows. Without reopening, a new job in a later request
 //! would start another batch, and leave the jobs of the earlier requests behind.
 
 use std::sync::Arc;
 
-use raftq_types::job::{Origin, Spec};
+use raftq_types::{
+    command::BatchItem,
+    job::{Origin, Spec},
+};
 
-use super::join::{Arrival, arrival};
-use crate::{context::ApplyContext, rows::batches::Batch};
+use crate::{
+    context::{
+        ApplyContext,
+        batches::{Arrival, arrival},
+    },
+    rows::batches::Batch,
+};
 
 impl ApplyContext<'_> {
     /// Call this after the unique key of a submitted spec has found or repaired a member of the submitter's batches.
@@ -18,8 +26,19 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Like [`Self::reopen_batches`], for a keyed row, which continues its table even if it is new.
-    pub fn reopen_batches_unless_reset(&mut self, spec: &Spec) {
+    /// Keeps the batches of keyed rows open. Otherwise, a table that begins with a new row would leave its others behind.
+    pub fn continue_keyed_batches(&mut self, jobs: &[BatchItem]) {
+        if self.state.rules().explicit_batches {
+            return;
+        }
+        let is_keyed_row =
+            |spec: &&Arc<Spec>| spec.revision.is_some() && !matches!(spec.origin, Some(Origin::Rerun(_)));
+        let mut specs: Vec<_> = jobs.iter().flatten().filter(is_keyed_row).collect();
+        specs.dedup_by(|spec, previous| spec.groups == previous.groups);
+        specs.into_iter().for_each(|spec| self.reopen_batches_unless_reset(spec));
+    }
+
+    fn reopen_batches_unless_reset(&mut self, spec: &Spec) {
         let owner = self.owner_of(spec);
         if spec.groups.iter().filter_map(|group| self.current_batch(group, &owner)).any(|batch| batch.is_reset) {
             return;
@@ -32,8 +51,9 @@ impl ApplyContext<'_> {
     }
 
     /// Returns the submitter's current batches in the groups in which the spec is a part of a list.
-    pub(super) fn resubmitted_batches(&mut self, spec: &Spec, origin: Option<Origin>) -> Vec<Batch> {
-        if !self.state.rules().resubmissions_reopen_batches || spec.groups.is_empty() {
+    pub fn resubmitted_batches(&mut self, spec: &Spec, origin: Option<Origin>) -> Vec<Batch> {
+        let rules = self.state.rules();
+        if !rules.resubmissions_reopen_batches || rules.explicit_batches || spec.groups.is_empty() {
             return Vec::new();
         }
 
@@ -51,7 +71,7 @@ impl ApplyContext<'_> {
         groups.filter_map(|group| self.current_batch(group, &owner)).collect()
     }
 
-    pub(super) fn reopen_batch(&mut self, mut batch: Batch) {
+    pub fn reopen_batch(&mut self, mut batch: Batch) {
         batch.has_ended = false;
         batch.is_reset = false;
         batch.is_outdated &= batch.is_replaced;

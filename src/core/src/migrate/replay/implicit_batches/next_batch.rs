@@ -1,4 +1,4 @@
-//! Gives a list that overlaps an ended batch a batch of its own. Applies since feature level 15.
+//! Gives a list that overlaps an ended batch a batch of its own.
 //!
 //! A list can take several requests, and begin with jobs that the ended batch already has. Until a new job arrives, it
 //! may be only a repetition or a repair, which must leave the batch whole. Its jobs therefore also join a hidden *next
@@ -11,9 +11,11 @@ use raftq_types::{
     job::{Origin, Spec, dependency::group_dependencies},
 };
 
-use super::join::{Arrival, arrival};
 use crate::{
-    context::ApplyContext,
+    context::{
+        ApplyContext,
+        batches::{Arrival, arrival},
+    },
     rows::{
         batches::{Batch, BatchId, BatchRole, Membership},
         keys,
@@ -23,7 +25,7 @@ use crate::{
 impl ApplyContext<'_> {
     /// Call this when a spec's unique key has found job `id`, before its batches are reopened.
     pub fn join_next_batches(&mut self, id: JobId, spec: &Spec) {
-        if !self.state.rules().lists_own_batches {
+        if !self.collects_next_batches() {
             return;
         }
 
@@ -37,14 +39,14 @@ impl ApplyContext<'_> {
     }
 
     /// Like [`Self::join_next_batches`], for a new job that takes the `memberships` of failures.
-    pub(super) fn add_places_in_next_batches(
+    pub fn add_places_in_next_batches(
         &mut self,
         id: JobId,
         spec: &Spec,
         origin: Option<Origin>,
         memberships: &mut Vec<Membership>,
     ) {
-        if !self.state.rules().lists_own_batches {
+        if !self.collects_next_batches() {
             return;
         }
 
@@ -56,9 +58,9 @@ impl ApplyContext<'_> {
     }
 
     /// Call this before a job that the owner's current batch lacks joins the group.
-    pub(super) fn switch_to_next_batch(&mut self, spec: &Spec, group: &Arc<str>, owner: &Arc<str>) {
+    pub fn switch_to_next_batch(&mut self, spec: &Spec, group: &Arc<str>, owner: &Arc<str>) {
         let is_in_run = self.batches.run_batches.contains_key(group);
-        if !self.state.rules().lists_own_batches || is_in_run || arrival(spec, group) != Arrival::Work {
+        if !self.collects_next_batches() || is_in_run || arrival(spec, group) != Arrival::Work {
             return;
         }
         let Some(current) = self.current_batch(group, owner) else { return };
@@ -79,19 +81,24 @@ impl ApplyContext<'_> {
     }
 
     /// The next batch then expires like any batch that is not current.
-    pub(super) fn discard_next_batch(&mut self, current: BatchId) {
+    pub fn discard_next_batch(&mut self, current: BatchId) {
         let Some(next) = self.next_batch(current) else { return };
         self.state.changes.delete(keys::NextBatch(current));
         self.edit_batch(next.id, |batch| batch.references -= 1);
         self.schedule_expiry(next.id);
     }
 
-    pub(super) fn is_current_or_next(&self, batch: &Batch) -> bool {
-        if !batch.is_replaced || !self.state.rules().lists_own_batches {
+    pub fn is_current_or_next(&self, batch: &Batch) -> bool {
+        if !batch.is_replaced || !self.collects_next_batches() {
             return !batch.is_replaced;
         }
         let current = self.read(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
         current.and_then(|current| self.read(keys::NextBatch(current))) == Some(batch.id)
+    }
+
+    /// Later levels only discard the next batches that they find.
+    fn collects_next_batches(&self) -> bool {
+        self.state.rules().lists_own_batches && !self.state.rules().explicit_batches
     }
 
     /// Returns `None` if the job merely continues the current batch.
