@@ -38,11 +38,11 @@ async fn group_wait_returns_outcome_once_settled() {
 async fn group_wait_is_woken_by_its_member_and_batch_but_not_by_other_jobs() {
     let cluster = TestCluster::formed(1).await;
     cluster.submit(MEMBER).await;
+    // A listener has handled each entry before the next one is applied.
+    let other = cluster.submit(r#"{"kind": "x"}"#).await;
     let mut waiter = GroupWaiter::new(&cluster.nodes[0].waiters, "night");
     waiter.changed(Some(JobId(1))).await;
 
-    // A listener has handled each entry before the next one is applied.
-    let other = cluster.submit(r#"{"kind": "x"}"#).await;
     cluster.run(other, success()).await;
     assert_eq!(waiter.changed(Some(JobId(1))).now_or_never(), None);
 
