@@ -113,9 +113,15 @@ export type Backup = {
 
 export type Batch = {
   atomic?: boolean;
+  directory?: string;
   earlier?: number;
   environment?: Record<string, string>;
+  files?: FileRecord[];
   jobs: Spec[];
+  keys?: {
+    name: string;
+    group: string;
+  }[];
   on_conflict?: OnConflict;
   once?: boolean;
   revisions?: string[];
@@ -535,14 +541,17 @@ export type Evicted = {
 export type ExistingJob = {
   id: number;
   name: string | null;
-  directory: string | null;
+  awaits_own_group: boolean;
   environment: string | null;
   groups: string[];
   index: number | null;
+  key: string | null;
+  of_earlier_run: boolean;
   owned: number;
   owned_running: number;
   params?: unknown;
   running: boolean;
+  sender: number | null;
   unique: string | null;
   unsuccessful: boolean;
 };
@@ -586,6 +595,12 @@ export type Failures = {
   blocks_capped?: boolean;
   groups: FailureGroup[];
   omitted_groups?: number;
+};
+
+export type FileRecord = {
+  incomplete_job?: number;
+  inputs?: InputVersion[];
+  outputs?: string[];
 };
 
 export type FinalRun = {
@@ -640,6 +655,7 @@ export type Grant = {
   job: GrantedJob;
   lease?: number;
   lease_ms?: number;
+  needs_credential?: boolean;
   ok?: boolean;
   op?: GrantedOp;
   replay?: {
@@ -693,6 +709,7 @@ export type GrantedOp = {
   body?: Body;
   index: number;
   kind: string;
+  replaces_stdout?: boolean;
   timeout_ms?: number;
 };
 
@@ -772,6 +789,11 @@ export type Init = {
   insecure?: boolean;
 };
 
+export type InputVersion = {
+  digest: string;
+  path: string;
+};
+
 export type Job = {
   id?: number;
   name?: string | null;
@@ -799,6 +821,7 @@ export type Job = {
   held_by?: string[];
   index?: number | null;
   keep_output?: boolean;
+  key?: string;
   kicks?: number;
   kind?: string;
   later_expire_ms?: (number | null)[];
@@ -882,6 +905,7 @@ export type JobGraph = {
 export type JobList = {
   jobs: Job[];
   next: string | null;
+  stuck?: StuckJob[];
 };
 
 export type JobOp = {
@@ -1244,6 +1268,8 @@ export type Percentiles = {
 export type PlanRequest = {
   changed_groups?: string[];
   dependents_of?: number[];
+  directory?: string;
+  files_of?: Depends[];
   kind?: "table" | "pipeline" | "job";
   list_after?: number;
   pruned_groups?: string[];
@@ -1253,16 +1279,17 @@ export type PlanRequest = {
 export type PlanResponse = {
   deleted: number;
   dependents?: ExistingJob[];
-  has_owners?: boolean;
+  directory?: string;
+  files?: string[][];
   in_run?: boolean;
+  inherited_directory?: string;
   listed?: ExistingJob[];
   members: number;
   next?: number;
-  other_schedule?: string;
+  records_files?: boolean;
+  records_keys?: boolean;
   reset: boolean;
   rows: RowPlan[];
-  run_at?: number;
-  run_has_succeeded?: boolean;
 };
 
 export type Policy = {
@@ -1450,8 +1477,10 @@ export type Restored = {
 
 export type ResultPage = {
   deleted: number;
+  empty_batch?: boolean;
   next: string | null;
   results: JobResult[];
+  unknown_group?: boolean;
 };
 
 export type Retry = {
@@ -1476,6 +1505,7 @@ export type RootCause = {
 export type RowPlan = {
   id: number | null;
   action: "keep" | "retry" | "add" | "replace";
+  files?: FileRecord;
   finished: boolean;
   former_groups?: string[];
   index: number | null;
@@ -1483,8 +1513,8 @@ export type RowPlan = {
   member: boolean;
   reason?: "revision" | "inputs" | "groups" | "unsuccessful";
   repeatable: boolean;
-  shared?: boolean;
-  table?: string;
+  settled?: boolean;
+  succeeded?: boolean;
   unique: string;
 };
 
@@ -1492,6 +1522,7 @@ export type RowVersion = {
   name?: string;
   depends?: Depends[];
   groups?: string[];
+  is_outdated?: boolean;
   is_unique_key?: boolean;
   key: string;
   revision?: string;
@@ -1548,6 +1579,7 @@ export type Schedule = {
     submitted_at: number;
   }[];
   skipped: number;
+  skipped_runs?: Slot[];
   spec?: Spec;
   submitted: number;
   time_zone?: string;
@@ -1590,6 +1622,7 @@ export type Selection = {
   group?: string;
   ids?: string | number | (number | string)[];
   index?: string | number | (number | string)[];
+  key?: string;
   queue?: string;
   search?: string;
   state?: string | JobState[];
@@ -1877,6 +1910,12 @@ export type StreamPage = {
   state?: JobState;
   status: Status;
   successor?: number;
+};
+
+export type StuckJob = {
+  id: number;
+  cause: number | null;
+  message: string;
 };
 
 export type Submission = Spec | Batch;

@@ -28,6 +28,7 @@ export const FILTER_FIELDS = [
   "held_by",
   "index",
   "keep_output",
+  "key",
   "kicks",
   "kind",
   "later_expire_ms",
