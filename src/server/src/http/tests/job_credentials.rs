@@ -50,6 +50,22 @@ async fn job_credential_reads_inputs_of_other_users_that_submitter_can_see() {
 }
 
 #[tokio::test]
+async fn inputs_in_hidden_group_of_other_user_are_missing_without_their_count() {
+    let cluster = SecuredCluster::start(1).await;
+    let bob = cluster.token("bob", &["submit"], &[]).await;
+    for _ in 0..2 {
+        let member = cluster.submit_as(&cluster.admin, r#"{"shell":"true","queue":"q","groups":["fits"]}"#).await;
+        cluster.finish_command(&cluster.claim_command(&cluster.admin, member).await, &[]).await;
+    }
+    let merge = cluster.submit_as(&bob, r#"{"shell":"true","depends":[["group:fits",["success"]]]}"#).await;
+
+    let inputs = cluster.get_as(&bob, &format!("/v1/jobs/{merge}/dependencies")).await.ok();
+
+    assert_eq!([&inputs["results"], &inputs["deleted"]], [&json!([]), &json!(1)]);
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn revoke_submitting_token_ends_credentials_of_descendants_and_runs() {
     let cluster = SecuredCluster::start(1).await;
     let ann = cluster.token("ann", &["operate"], &[]).await;

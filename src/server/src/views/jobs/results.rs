@@ -142,7 +142,12 @@ impl<'a> ResultReader<'a> {
                 if self.examined > EXAMINED_MAX || record.is_some_and(|record| !self.push(record)) {
                     return Some(after);
                 }
-                self.page.deleted += u64::from(is_hidden && self.is_expected(&*jobs.rows, &members, id));
+                if is_hidden && self.is_expected(&*jobs.rows, &members, id) {
+                    self.page.deleted += 1;
+                } else if is_hidden && self.dependent.is_some() {
+                    // A job must not take a part of its inputs for all of them, nor learn how many it cannot see.
+                    self.page.deleted = self.page.deleted.max(1);
+                }
                 after = id;
             }
         }
