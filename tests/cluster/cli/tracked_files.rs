@@ -61,6 +61,16 @@ fn submit_with_changed_input_or_missing_output_runs_only_that_row() {
 }
 
 #[test]
+fn submit_with_changed_standard_input_runs_the_job_again() {
+    let cluster = Cluster::of_one();
+    let submit = "raftq submit -g copy --key copy --wait --stdin-file in --shell 'cat >> runs'";
+    for (content, expected) in [("a", "a"), ("a", ""), ("b", "b")] {
+        write(&cluster, "in", content);
+        assert_eq!(runs(&cluster, submit), expected);
+    }
+}
+
+#[test]
 fn submit_while_the_job_waits_keeps_it_despite_its_missing_output() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -q hold -g fit --key fit --output out -- true";

@@ -165,7 +165,7 @@ impl FilePlan {
             let directory = directory_of(command);
             let variable = |name: &str| command.env.as_ref()?.get(name).cloned();
             let programs = programs_of(command.argv.as_deref(), command.shell.as_deref(), &variable);
-            let files = programs.iter().filter(|program| program.contains('/'));
+            let files = programs.iter().filter(|program| program.contains('/')).chain(&command.stdin_file);
             job.programs.extend(files.filter_map(|file| self.paths.resolve_local(directory, file)));
 
             let logs = command.stdout_file.iter().chain(&command.stderr_file).filter(|file| !file.contains("%j"));

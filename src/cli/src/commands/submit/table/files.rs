@@ -44,7 +44,8 @@ impl TableJobs {
         };
 
         let programs = programs_of(spec.argv.as_deref(), spec.shell.as_deref(), &variable);
-        self.varying_directory.is_some() || programs.iter().any(|program| has_placeholder(program, columns))
+        let mut files = programs.iter().chain(&spec.stdin_file);
+        self.varying_directory.is_some() || files.any(|file| has_placeholder(file, columns))
     }
 
     pub fn has_log_files(&self) -> bool {
