@@ -185,6 +185,10 @@ fn forward_with_low_file_limit_caps_concurrent_requests() {
 }
 
 fn open_to_others(path: &Path) -> Vec<PathBuf> {
+    // This directory holds only the binary, which the commands of any user can run.
+    if path.ends_with("raftq-worker-bin") {
+        return Vec::new();
+    }
     // Ignore files that are deleted during the check.
     let Ok(metadata) = fs::metadata(path) else { return Vec::new() };
     let below = fs::read_dir(path).into_iter().flatten().flatten().flat_map(|entry| open_to_others(&entry.path()));

@@ -177,7 +177,7 @@ fn resident_bytes(node: &Node) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid().expect("the node was started")));
     let status = status.expect("a child has a status until it is reaped");
     let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:")?.split_whitespace().next()?.parse().ok());
-    kib.map(|kib: u64| kib << 10).unwrap_or_else(|| panic!("node {} has exited", node.id))
+    kib.map_or_else(|| panic!("node {} has exited", node.id), |kib: u64| kib << 10)
 }
 
 fn chart_limit_bytes() -> u64 {

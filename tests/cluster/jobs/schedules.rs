@@ -198,7 +198,7 @@ fn backfilled_and_manual_runs_take_turns_and_a_failure_ends_a_turn() {
     for script in [backfill("a"), format!("raftq schedule run b && {} && raftq schedule run b", backfill("b"))] {
         for id in bash_ok(&cluster, &script).lines() {
             let grants = session.claim_with(json!({"max": 9, "start": true}));
-            assert_eq!(Vec::from_iter(grants.iter().map(|grant| grant.job.to_string())), [id]);
+            assert_eq!(grants.iter().map(|grant| grant.job.to_string()).collect::<Vec<_>>(), [id]);
             session.fail(&grants[0], "error");
         }
     }

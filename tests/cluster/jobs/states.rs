@@ -182,7 +182,7 @@ fn count_list_and_dry_run_of_each_state_select_the_same_jobs() {
                 let count = view.map_or(&json!(0), |view| &view["states"][state]).clone();
                 assert_eq!(count, check(json!({"queue": queue})).len(), "{state} in {listed}");
             }
-            assert_eq!(group["states"][state], check(json!({"group": "all", "archived": true})).len(), "{state}");
+            assert_eq!(group["states"][state], check(json!({"group": "all@ops", "archived": true})).len(), "{state}");
             check(json!({"name": "job", "tenant": "acme"}));
             check(json!({"tenant": "zeta", "archived": true}));
         }

@@ -111,7 +111,7 @@ impl OutputStream {
                 StreamChunk::Empty { attempt_ref, absent, .. } => {
                     Ok(StreamChunk::Bytes { begins: next, bytes: Bytes::new(), total: Some(next), attempt_ref, absent })
                 }
-                chunk => Ok(chunk),
+                chunk @ StreamChunk::Bytes { .. } => Ok(chunk),
             },
             chunk => Ok(chunk),
         }

@@ -218,6 +218,13 @@ fn key_is_held(id: JobId, fact: &str, hint: &str) -> String {
     format!("cannot use the unique key: job {id} has it and {fact}; {hint}")
 }
 
+fn several_runs(group: &str) -> String {
+    format!(
+        "cannot depend on group '{group}': several runs of schedules have filled it; submit the callback from the \
+         schedule's job, or backfill a run"
+    )
+}
+
 fn describe_state(cause: &StateCause) -> String {
     match cause {
         StateCause::IdempotencyKeyReused { name, number } => {
@@ -246,9 +253,7 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::NotReplaceable { id } => {
             format!("cannot replace job {id}: its number of ops or its dependencies differ")
         }
-        StateCause::Replaced { id } => {
-            format!("job {id} has replaced this job; retry or rerun that job instead")
-        }
+        StateCause::Replaced { id } => format!("job {id} has replaced this job; retry or rerun that job instead"),
         StateCause::DependencyFailed { id, status, required } => {
             describe_failed_dependency(&format!("job {id}"), *status, &required.names())
         }
@@ -259,10 +264,7 @@ fn describe_state(cause: &StateCause) -> String {
             "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
         }
         StateCause::AmbiguousCallback { group, earlier } => ambiguous_callback(group, *earlier),
-        StateCause::SeveralRuns { group } => format!(
-            "cannot depend on group '{group}': several runs of schedules have filled it; submit the callback from the \
-             schedule's job, or backfill a run"
-        ),
+        StateCause::SeveralRuns { group } => several_runs(group),
         StateCause::NoBatch { group } => {
             format!("there is no group '{group}' whose jobs you may change; `raftq group list` lists the groups")
         }
