@@ -10,7 +10,11 @@ use raftq_types::ids::JobId;
 
 use crate::{
     query::read_budget,
-    rows::{Cost, RowReader, batches::BatchId},
+    rows::{
+        Cost, RowReader, TypedRows,
+        batches::{Batch, BatchId},
+        keys,
+    },
     state::{State, batches::Activity},
 };
 
@@ -80,12 +84,27 @@ impl State {
         waiters.inspect(|_| read_budget::charge(read_budget::EDGE))
     }
 
-    /// Returns false if all jobs that wait for this live job's groups accept whatever outcome its cancellation causes.
-    pub fn can_group_waiters_reject(&self, id: JobId) -> bool {
+    /// Returns false if canceling this live job, as one of `canceled` jobs, ends no job that waits for its groups.
+    pub fn can_group_waiters_reject(&self, rows: &dyn RowReader, id: JobId, canceled: u64) -> bool {
         let groups = &self.dependencies.groups;
         let batches = &self.dependencies.batches;
+        let can_decide = |batch: BatchId| {
+            batches.has_selective_callbacks(batch)
+                && !rows.read(keys::Batch(batch)).is_some_and(|batch| self.stays_undecided(&batch, canceled))
+        };
         groups.groups_of(id).any(|group| groups.waiters_after(group, id).next().is_some())
-            || batches.counted_memberships(id).iter().any(|place| batches.has_selective_callbacks(place.batch))
+            || batches.counted_memberships(id).iter().any(|place| can_decide(place.batch))
+    }
+
+    /// An earlier cancellation has ended the callbacks that need success, and those that need a failure wait for the
+    /// last live member. That holds only if every callback waits for all members.
+    fn stays_undecided(&self, batch: &Batch, canceled: u64) -> bool {
+        let counts = self.batch_counts(batch, |_| true);
+        let members = JobId(0)..=batch.last_member.unwrap_or(LAST_JOB);
+        counts.canceled > 0
+            && counts.errors == 0
+            && counts.live() > canceled + 1
+            && self.dependencies.batches.callbacks(batch.id, members).next().is_none()
     }
 
     /// Returns the blocked members of the callback's batches that are newer than the callback, each with its group.

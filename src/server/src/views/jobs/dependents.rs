@@ -155,7 +155,7 @@ impl CancelCascade {
     /// Returns `None` if no check is left.
     fn check_next(&mut self, state: &State, rows: &dyn RowReader) -> Option<()> {
         match self.checks.pop()? {
-            CascadeCheck::Canceled(id, how) => self.add_checks_of(state, id, how),
+            CascadeCheck::Canceled(id, how) => self.add_checks_of(state, rows, id, how),
             CascadeCheck::Child(child, how) => {
                 if self.abandon(state, child) && state.job(child.id).is_some_and(|job| is_canceled_by(job, how)) {
                     self.cancel(child.id, how);
@@ -183,7 +183,7 @@ impl CancelCascade {
         }
     }
 
-    fn add_checks_of(&mut self, state: &State, canceled: JobId, how: CancelHow) {
+    fn add_checks_of(&mut self, state: &State, rows: &dyn RowReader, canceled: JobId, how: CancelHow) {
         self.checks.extend(state.dependents(canceled).map(|id| CascadeCheck::Dependent { id, on: canceled }));
         self.checks.extend(state.awaited_children(canceled).map(|child| CascadeCheck::Child(child, how)));
 
@@ -192,8 +192,8 @@ impl CancelCascade {
         if is_awaited {
             self.checks.push(CascadeCheck::GroupMember(canceled));
         }
-        // Waiters that accept any outcome remain, so each chunk of a large cancellation would visit them again.
-        if is_awaited && state.can_group_waiters_reject(canceled) {
+        // Otherwise, each chunk of a large cancellation would visit the remaining waiters again.
+        if is_awaited && state.can_group_waiters_reject(rows, canceled, self.canceled.len() as u64) {
             let waiters = self.visited.visit_groups_of(state, canceled);
             self.checks.extend(waiters.map(|id| CascadeCheck::GroupWaiter { id, member: canceled }));
         }
