@@ -27,7 +27,17 @@ const EXCEPTIONS: &[(&str, &[&str])] = &[
 const MIGRATE_LAYERS: &[(&str, &[&str])] = &[
     (
         "context",
-        &["batch_members", "batches", "counters", "group_totals", "outcomes", "pause_role", "progress", "reader_scans"],
+        &[
+            "batch_members",
+            "batches",
+            "counters",
+            "group_totals",
+            "implicit_batches",
+            "outcomes",
+            "pause_role",
+            "progress",
+            "reader_scans",
+        ],
     ),
     ("scheduler", &["placement", "starvation"]),
 ];

@@ -18,9 +18,9 @@ const BREAKS: &[(&str, &str)] = &[
     ("/run_at is gone", PLAN_FIELDS),
     ("/run_has_succeeded is gone", PLAN_FIELDS),
     ("/has_owners is gone", PLAN_FIELDS),
-    ("RowPlan/properties/table is gone", PLAN_FIELDS),
-    ("RowPlan/properties/shared is gone", PLAN_FIELDS),
-    ("ExistingJob/properties/directory is gone", PLAN_FIELDS),
+    ("/rows/items/properties/table is gone", PLAN_FIELDS),
+    ("/rows/items/properties/shared is gone", PLAN_FIELDS),
+    ("/properties/directory is gone", PLAN_FIELDS),
 ];
 const PLAN_FIELDS: &str = "A plan no longer describes runs, source tables or working directories";
 /// Documentation keywords, whose values may change.

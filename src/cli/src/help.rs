@@ -115,9 +115,9 @@ fn abridge_flag(flag: Arg) -> Arg {
         return flag.help(help[..end].to_owned());
     }
 
-    let Some(position) = COMMON_FLAGS.iter().position(|(name, _)| flag.get_long() == Some(*name)) else {
-        return flag.hide(true);
-    };
+    // The `--output` of `submit` names a file, and is uncommon.
+    let is_common = |(name, _): &(&str, &str)| flag.get_long() == Some(*name) && flag.get_id() != "outputs";
+    let Some(position) = COMMON_FLAGS.iter().position(is_common) else { return flag.hide(true) };
     let (name, summary) = COMMON_FLAGS[position];
 
     // The full syntax of a dependency would push each description onto a line of its own.

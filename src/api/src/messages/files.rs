@@ -9,7 +9,7 @@ use crate::JobId;
 
 /// The files of a job with a revision, as its submitter has found them. The cluster does not read them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields, default)]
+#[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FileRecord {
     /// A job is replaced if it has a record that lacks one of these inputs.
@@ -25,7 +25,6 @@ pub struct FileRecord {
 
 /// One version of a file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct InputVersion {
     /// The absolute path.
