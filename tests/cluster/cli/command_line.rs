@@ -234,6 +234,10 @@ fn read_whole_stream_with_gap_fails_and_names_the_way_out() {
         assert_says(&output, "the stdout of job 1 is incomplete");
     }
 
+    for flags in ["--head 2999999", "--tail 2999999", "--grep ^1500000$ --tail 1"] {
+        let output = raftq(&cluster, &["logs", "1"].into_iter().chain(flags.split(' ')).collect::<Vec<_>>());
+        assert_eq!(output.code, 1, "{flags}: {}", output.stderr);
+    }
     for (flags, expected) in
         [("--head 1", "1\n"), ("--tail 1", "3000000\n"), ("-f --tail 1", "3000000\n"), ("--stderr", "")]
     {

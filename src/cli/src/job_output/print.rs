@@ -141,7 +141,7 @@ async fn read_ops(context: &CliContext, id: u64) -> Result<Box<JobJson>, CliErro
     context.between_polls().read_job(id, &[Field::Id, Field::Ops]).await.map(Box::new)
 }
 
-/// Returns false if a stream that was read whole has a gap.
+/// Returns false if a gap may hide some of the selected lines.
 async fn print(
     context: &CliContext,
     id: u64,
@@ -161,7 +161,7 @@ async fn print(
         let printed = print_stream(context, stream, first, selection, head, &mut absent, &mut missing).await?;
         if missing > 0 {
             gaps::report(context, id, name, missing);
-            is_whole &= head.is_some() || selection.tail.is_some();
+            is_whole = false;
         }
         let (attempt_ref, end) = match printed {
             StreamOutcome::Attempt(attempt_ref, end) => (attempt_ref, end),
@@ -298,7 +298,7 @@ async fn print_stream(
             StreamChunk::Bytes { attempt_ref: None, .. } => return Ok(StreamOutcome::NoAttempt),
             StreamChunk::Bytes { begins, bytes, total, attempt_ref, absent: members } => {
                 *absent = members.or(absent.take());
-                *missing += mark_gap(&mut sink, selection, offset, begins)?;
+                *missing += mark_gap(&mut sink, offset, begins)?;
                 sink.put(&bytes)?;
                 offset = begins + bytes.len() as u64;
                 attempt = attempt_ref;
@@ -315,9 +315,8 @@ async fn print_stream(
 
 /// Marks and counts the bytes that are missing if a read at offset `requested` returned a chunk that starts at
 /// `received`.
-fn mark_gap(sink: &mut LineSink<'_>, selection: &OutputFilter, requested: u64, received: u64) -> Result<u64, CliError> {
-    // `--tail` omits the start of the stream anyway.
-    if received <= requested || (requested == 0 && selection.tail.is_some()) {
+fn mark_gap(sink: &mut LineSink<'_>, requested: u64, received: u64) -> Result<u64, CliError> {
+    if received <= requested {
         return Ok(0);
     }
 

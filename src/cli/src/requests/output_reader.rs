@@ -176,12 +176,10 @@ pub async fn find_last_lines(
             StreamChunk::Empty { attempt_ref, .. } => return Ok((scanned_from.unwrap_or(0), attempt.or(attempt_ref))),
         };
 
-        // Lines before a gap cannot be counted.
+        // Lines before a gap cannot be counted. The result lies in the gap, so that the reader reports it.
         let end = start + bytes.len() as u64;
         if let Some(gap_end) = scanned_from.filter(|offset| *offset != end || bytes.is_empty()) {
-            let name = stream.name.as_str();
-            context.output.note(&format!("earlier lines in the {name} of job {} are not available", stream.job));
-            return Ok((gap_end, attempt));
+            return Ok((if end < gap_end { end } else { gap_end.saturating_sub(CHUNK_BYTES) }, attempt));
         }
 
         // The next chunk must come from the same attempt.

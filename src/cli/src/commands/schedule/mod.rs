@@ -106,7 +106,7 @@ struct AddArgs {
     /// Run at this interval, such as 30s, 5m or 6h. The minimum is 1s
     #[arg(help_heading = "Schedule", long, value_name = "TIME", value_parser = units::parse_duration)]
     every: Option<Duration>,
-    /// How to handle runs that were missed for over a minute while the cluster had no leader: `once` submits one job
+    /// How to handle runs that were missed for over a minute during an outage or a drain: `once` submits one job
     /// for all of them, and `skip` drops them
     #[arg(help_heading = "Schedule", long, value_name = "once|skip", default_value = "once")]
     missed: MissedArg,
