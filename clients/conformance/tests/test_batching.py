@@ -88,6 +88,7 @@ def test_batch_with_lost_response_is_retried_unchanged(scenario: Scenario) -> No
 
 @pytest.mark.parametrize("feature", ["key", "atomic", "once", "batch", "relative", "group", "token"])
 def test_submit_with_request_scoped_feature_is_never_merged(scenario: Scenario, feature: str) -> None:
+    scenario.cluster.request("POST", f"/v1/groups/{scenario.queue}/batches", {})
     job = scenario.spec(args=SEPARATE)
     token = scenario.cluster.create_token(scenario.queue, "submit") if feature == "token" else None
     batch = {"op": "submit_batch", "jobs": [job], "atomic": False, "once": False}
@@ -97,7 +98,7 @@ def test_submit_with_request_scoped_feature_is_never_merged(scenario: Scenario, 
         "once": batch | {"jobs": [job | {"unique": scenario.queue}], "once": True},
         "batch": batch,
         "relative": {"op": "submit", "job": job | {"depends": [[-1, ["success"]]]}},
-        "group": {"op": "submit", "job": job | {"groups": [scenario.queue], "depends": [[f"group:{scenario.queue}", []]]}},
+        "group": {"op": "submit", "job": job | {"depends": [[f"group:{scenario.queue}", []]]}},
         "token": {"op": "submit", "job": job, "token": token},
     }[feature]
     requests = numbered_submissions(scenario, range(24))
