@@ -210,6 +210,7 @@ fn commands_of(spec: &Spec) -> Vec<ExecArgs> {
                     shell: $op.shell.clone(),
                     cwd: $op.cwd.clone(),
                     env: $op.env.clone(),
+                    stdin_file: $op.stdin_file.clone(),
                     stdout_file: $op.stdout_file.clone(),
                     stderr_file: $op.stderr_file.clone(),
                     ..ExecArgs::default()
