@@ -52,8 +52,6 @@ func onNode(t *testing.T) environment {
 	return e
 }
 
-func nodeConfig(t *testing.T) raftq.Config { return raftqtest.StartNode(t).Config() }
-
 func newEnvironment(t *testing.T, config raftq.Config) environment {
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	t.Cleanup(cancel)

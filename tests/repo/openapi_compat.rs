@@ -20,7 +20,7 @@ const BREAKS: &[(&str, &str)] = &[
     ("/has_owners is gone", PLAN_FIELDS),
     ("/rows/items/properties/table is gone", PLAN_FIELDS),
     ("/rows/items/properties/shared is gone", PLAN_FIELDS),
-    ("/properties/directory is gone", PLAN_FIELDS),
+    ("/directory is gone", PLAN_FIELDS),
 ];
 const PLAN_FIELDS: &str = "A plan no longer describes runs, source tables or working directories";
 /// Documentation keywords, whose values may change.

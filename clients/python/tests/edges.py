@@ -76,6 +76,10 @@ OTHERS = {
 
 def faults(contract: Contract) -> Iterator[str]:
     """Yields the mismatches between the node's behavior and the specification."""
+    # A job can name only limit groups that exist.
+    for number in range(contract.document["components"]["schemas"]["Spec"]["properties"]["limits"]["maxItems"]):
+        contract.invoke("setLimit", f"l{number}", body={"max": 1000})
+
     for part in parts(contract):
         fields = contract.document["components"]["schemas"][part.schema]["properties"]
         for name, schema in fields.items():

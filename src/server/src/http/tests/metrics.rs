@@ -16,6 +16,7 @@ const GENERATED_CLIENT: &str = "raftq_api";
 const ARRAY_INDEX_KEY: &str = "raftq_index";
 const DJANGO_COMMAND: &str = "raftq_worker";
 const RUST_CLIENT: &str = "raftq_client";
+const JOB_CREDENTIAL: &str = "raftq_job";
 /// An attribute of the Python worker's log records, and a profiler label of the Go worker.
 const WORKER_LABELS: [&str; 2] = ["raftq_event", "raftq_run"];
 /// The attributes of the Python worker's log record for a failed attempt.
@@ -160,7 +161,7 @@ fn is_metric_name(word: &str) -> bool {
     // In package names, a digit follows the prefix.
     let has_prefix = word.strip_prefix("raftq_").is_some_and(|rest| rest.starts_with(char::is_alphabetic));
     has_prefix
-        && ![GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND, RUST_CLIENT].contains(&word)
+        && ![GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND, RUST_CLIENT, JOB_CREDENTIAL].contains(&word)
         && !FAILURE_FIELDS.contains(&word)
         && !WORKER_LABELS.contains(&word)
         && !LOG_TARGETS.contains(&word)

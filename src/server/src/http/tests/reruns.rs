@@ -96,7 +96,8 @@ async fn rerun_callback_keeps_its_inputs_after_the_group_runs_again() {
         cluster.run(copy, success()).await;
     }
 
-    // Neither is a new member of the group.
+    // Neither is a member of the group's next batch.
+    cluster.post(0, "/v1/groups/sweep/batches", "").await.ok();
     cluster.submit_json(&member).await;
     let copy = rerun_ids(&cluster, &[2]).await[0];
     assert_eq!(input_ids(&cluster, copy).await, [1]);
