@@ -60,7 +60,7 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         }
         ScheduleChange::Put { name, definition, if_absent }
         | ScheduleChange::PutUnlessDeployed { name, definition, if_absent } => {
-            put(context, name, definition, *if_absent)
+            check(context, name, definition, &BTreeSet::new()).and_then(|()| put(context, name, definition, *if_absent))
         }
         ScheduleChange::Remove { name } => remove(context, name),
         ScheduleChange::Pause { name, paused } => pause(context, name, *paused),
@@ -78,8 +78,8 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
     changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
 
-/// Creates or replaces a schedule. A replaced schedule retains its history. Applications define their schedules at
-/// every start, so the next slot is recalculated only if the timing has changed.
+/// Creates or replaces a schedule that has passed [`check`]. A replaced schedule retains its history. Applications define
+/// their schedules at every start, so the next slot is recalculated only if the timing has changed.
 pub(super) fn put(
     context: &mut ApplyContext,
     name: &Arc<str>,
@@ -87,7 +87,6 @@ pub(super) fn put(
     if_absent: bool,
 ) -> Result<(), Refusal> {
     let old = context.state.schedules.all().get(name).cloned();
-    check(context, name, definition, &BTreeSet::new())?;
     if if_absent && old.is_some() {
         return Err(StateCause::ScheduleExists { name: (&**name).into() }.into());
     }
