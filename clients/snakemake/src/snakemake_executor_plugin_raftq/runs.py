@@ -77,8 +77,8 @@ class Run:
         abandoned = self._abandoned_jobs()
         for group, jobs in abandoned.items():
             self._logger.info(f"Canceling {len(jobs)} raftq jobs of the earlier run {group}, and waiting for them to stop.")
-            # A token may be allowed to see jobs that it can't cancel. The loop below reports those jobs.
-            with suppress(raftq.Forbidden):
+            # A token may see jobs that it can't cancel, such as another user's. The loop below reports those jobs.
+            with suppress(raftq.Forbidden, raftq.Invalid):
                 self.cancel(group, f"replaced by the Snakemake run {self.group}")
 
         canceled = set(abandoned)
