@@ -210,7 +210,7 @@ fn read_output_after_its_files_are_evicted_fails_instead_of_replacing_bytes() {
             let output = raftq(&cluster, arguments);
             assert_eq!((output.code, &output.stdout), (1, &expected), "{arguments:?}: {}", output.stderr);
         }
-        assert_eq!(raftq(&cluster, &["logs", id, "--tail", "5"]).code, 0);
+        assert_eq!(raftq(&cluster, &["logs", id, "--tail", "5"]).code, 1);
         cluster.client().get(&format!("/v1/jobs/{id}/output/stdout")).assert_error(409, "conflict");
     }
 }
