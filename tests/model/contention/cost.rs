@@ -16,8 +16,13 @@ fn jobs() -> usize {
     std::env::var("RAFTQ_JOBS").map_or(4_000, |jobs| jobs.parse().expect("RAFTQ_JOBS is a number"))
 }
 
-/// Returns the time that one claim and its finish take among these jobs. Two groups close alternately.
+/// One queue's rounds take only milliseconds, so a busy moment of the machine can slow down all of them.
 fn cost(spec: impl Fn(usize) -> Spec) -> Duration {
+    (0..3).map(|_| cost_in_new_queue(&spec)).min().expect("there are queues")
+}
+
+/// Returns the time that one claim and its finish take among these jobs. Two groups close alternately.
+fn cost_in_new_queue(spec: impl Fn(usize) -> Spec) -> Duration {
     let mut cluster = Cluster::new(FeatureLevel::NEWEST, [Worker::new(&["q"], 1).kinds(&["exec"])]);
     cluster.make_fair("q");
     [("conn", "1"), ("api", "2/s")].iter().for_each(|(name, limit)| cluster.define_limit(name, limit));
