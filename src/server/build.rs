@@ -12,10 +12,8 @@ fn main() -> io::Result<()> {
     println!("cargo::rerun-if-changed=ui");
     let directory = PathBuf::from(env::var_os("OUT_DIR").expect("Cargo sets OUT_DIR"));
     let mut assets = Vec::new();
-    for entry in fs::read_dir("ui")? {
-        let name = entry?.file_name().to_string_lossy().into_owned();
-        // Editors keep lock files and backups next to the sources.
-        if let Some(media) = media_type(&name).filter(|_| !name.starts_with('.')) {
+    for name in list_files("")? {
+        if let Some(media) = media_type(&name) {
             assets.push(embed(&directory, &name, media)? + ",\n");
         }
     }
@@ -24,11 +22,32 @@ fn main() -> io::Result<()> {
     fs::write(directory.join("ui_files.rs"), format!("&[\n{}]\n", assets.concat()))
 }
 
+/// Returns the paths, relative to `ui`, of the files below `folder`, which is empty or ends with a slash.
+fn list_files(folder: &str) -> io::Result<Vec<String>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(Path::new("ui").join(folder))? {
+        let entry = entry?;
+        let name = entry.file_name().to_string_lossy().into_owned();
+        // Editors keep lock files and backups next to the sources.
+        if name.starts_with('.') {
+            continue;
+        }
+        if entry.file_type()?.is_dir() {
+            paths.extend(list_files(&format!("{folder}{name}/"))?);
+        } else {
+            paths.push(format!("{folder}{name}"));
+        }
+    }
+    Ok(paths)
+}
+
 /// Writes the compressed file to `directory`, and returns the expression that embeds both forms.
 fn embed(directory: &Path, name: &str, media: &str) -> io::Result<String> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
     encoder.write_all(&fs::read(Path::new("ui").join(name))?)?;
-    fs::write(directory.join(format!("{name}.gz")), encoder.finish()?)?;
+    let compressed = directory.join(format!("{name}.gz"));
+    fs::create_dir_all(compressed.parent().expect("the file is in a directory"))?;
+    fs::write(compressed, encoder.finish()?)?;
     let text = format!(r#"include_str!(concat!(env!("CARGO_MANIFEST_DIR"), "/ui/", {name:?}))"#);
     let gzip = format!(r#"include_bytes!(concat!(env!("OUT_DIR"), "/", {name:?}, ".gz"))"#);
     Ok(format!("StaticAsset {{ name: {name:?}, media: {media:?}, text: {text}, gzip: {gzip} }}"))

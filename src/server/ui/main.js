@@ -3,27 +3,27 @@
 // A view lives as long as the first segment of the URL stays the same, so the job list keeps its scroll position while
 // the user opens and closes jobs. A detail page, such as a queue's page, is a view of its own.
 
-import { isOutage, Refusal } from "./api.js";
-import { CLUSTER_INTERVAL_MS, clusterView } from "./cluster-view.js";
-import { elementById, showError } from "./controls.js";
-import { h } from "./dom.js";
-import { groupsView } from "./groups-view.js";
-import { renderHealth } from "./health-banner.js";
-import { health, latest } from "./health.js";
-import { icon } from "./icons.js";
-import { JobsView } from "./jobs-view.js";
-import { OverviewView } from "./overview-view.js";
-import { queuePage } from "./queue-page.js";
-import { queuesView } from "./queues-view.js";
-import { timeOf } from "./range.js";
-import { render } from "./render.js";
-import { currentRoute, href } from "./routes.js";
-import { schedulePage } from "./schedule-page.js";
-import { schedulesView } from "./schedules-view.js";
-import { SearchBox } from "./search-box.js";
-import { isLocked, refreshSession, showLogin } from "./session.js";
-import { installThemeSwitch } from "./theme.js";
-import { workersView } from "./workers-view.js";
+import { isOutage, Refusal } from "./shared/api.js";
+import { CLUSTER_INTERVAL_MS, clusterView } from "./cluster/cluster-view.js";
+import { elementById, showError } from "./shared/controls.js";
+import { h } from "./shared/dom.js";
+import { groupsView } from "./groups/groups-view.js";
+import { renderHealth } from "./shell/health-banner.js";
+import { health, latest } from "./shared/health.js";
+import { icon } from "./shared/icons.js";
+import { JobsView } from "./jobs/jobs-view.js";
+import { OverviewView } from "./overview/overview-view.js";
+import { queuePage } from "./queues/queue-page.js";
+import { queuesView } from "./queues/queues-view.js";
+import { timeOf } from "./shared/range.js";
+import { render } from "./shared/render.js";
+import { currentRoute, href } from "./shared/routes.js";
+import { schedulePage } from "./schedules/schedule-page.js";
+import { schedulesView } from "./schedules/schedules-view.js";
+import { SearchBox } from "./shell/search-box.js";
+import { isLocked, refreshSession, showLogin } from "./shell/session.js";
+import { installThemeSwitch } from "./shell/theme.js";
+import { workersView } from "./workers/workers-view.js";
 
 const VIEW_INTERVAL_MS = 2000;
 const HEALTH_INTERVAL_MS = 4000;
@@ -33,7 +33,7 @@ const SESSION_INTERVAL_MS = 20_000;
  * @typedef {object} Page
  * @property {string} path
  * @property {string} title
- * @property {import("./icons.js").IconName} icon
+ * @property {import("./shared/icons.js").IconName} icon
  * @property {() => View} create
  * @property {(name: string) => View} [createDetail] Creates the view for `#/PATH/NAME`.
  * @property {number} [intervalMs] How often to refresh the view, if not at the usual interval.

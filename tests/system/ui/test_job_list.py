@@ -96,7 +96,7 @@ def test_search_filter_fields_match_server(page: Page, node: Node) -> None:
     job = node.submit_delayed()
     page.open("jobs")
 
-    fields = page.browser.run("return import('/ui/job-fields.js').then((module) => module.FILTER_FIELDS)")
+    fields = page.browser.run("return import('/ui/shell/job-fields.js').then((module) => module.FILTER_FIELDS)")
     # A job omits the fields that are unset, so only the filter's parser can tell which fields exist.
     assert set(fields) >= set(node.get(f"jobs/{job}"))
     assert set(fields) == {

@@ -26,7 +26,7 @@ SCREENS = {
 }
 
 RENDER = """
-return import("/ui/output-view.js").then(({ OutputView }) => arguments[0].map((chunks) => {
+return import("/ui/job-panel/output-view.js").then(({ OutputView }) => arguments[0].map((chunks) => {
   const view = new OutputView("Output", { hidesControlLines: true });
   chunks.forEach((chunk) => view.append(chunk));
   view.finish();

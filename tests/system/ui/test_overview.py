@@ -70,7 +70,7 @@ def test_receive_warning_between_refreshes_removes_all_clear(page: Page, node: N
     page.block("/v1/failures")
     page.wait_for_requests("/v1/failures")
     node.request("PUT", "queues/default", {"paused": True})
-    page.browser.run("return import('/ui/health.js').then(({ health }) => health()).then(() => true)")
+    page.browser.run("return import('/ui/shared/health.js').then(({ health }) => health()).then(() => true)")
 
     page.see(".health-pill", "1 warning")
     assert "All clear" not in page.browser.texts(".attention")[0]

@@ -63,7 +63,7 @@ def test_browse_with_restricted_token_follows_owner_and_queues(page: Page, clust
     page.open(f"jobs/{others}")
     page.log_in(cluster.create_token("ann", "read,submit"))
     expect_reason(page, "Cancel", "Requires the operate role, because this belongs to runner.", ".panel button")
-    submit = "return import('./ui/api.js').then(({ ask }) => ask('/v1/jobs', 'POST', arguments[0]))"
+    submit = "return import('./ui/shared/api.js').then(({ ask }) => ask('/v1/jobs', 'POST', arguments[0]))"
     own_job = page.browser.run(submit, {"sleep": 0, "delay_ms": HOUR_MS})["results"][0]["id"]
     page.open(f"jobs/{own_job}")
     expect_reason(page, "Cancel", "enabled", ".panel button")
@@ -74,6 +74,6 @@ def test_browse_with_restricted_token_follows_owner_and_queues(page: Page, clust
     expect_reason(page, "New limit", "This affects all queues. Your token is limited to: build-*.")
     page.open("schedules")
     expect_reason(page, "New schedule", "enabled")
-    denial = "return import('./ui/permissions.js').then(({ denial }) => denial('changeJobs', { queue: arguments[0] }))"
+    denial = "return import('./ui/shared/permissions.js').then(({ denial }) => denial('changeJobs', { queue: arguments[0] }))"
     assert page.browser.run(denial, "build-arm") is None
     assert "cannot access the queue mail" in page.browser.run(denial, "mail")

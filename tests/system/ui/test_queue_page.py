@@ -11,7 +11,7 @@ from page import Page
 STEPS = 60
 MINUTE_MS = 60_000
 FIND_REGRESSIONS = """
-return import("/ui/regressions.js").then(({ findRegressions }) => arguments[0].map((series) =>
+return import("/ui/queues/regressions.js").then(({ findRegressions }) => arguments[0].map((series) =>
   findRegressions(series).map(({ kind, first, last, isOngoing }) => [kind, first, last, isOngoing])));
 """
 
@@ -76,7 +76,7 @@ def test_find_slow_or_failing_function_takes_two_clicks(page: Page, node: Node) 
     ]
     page.open()
     page.stub("/v1/stats/activity", {"step_ms": MINUTE_MS, "at": timestamps, "total": series(), "names": names})
-    clock = "return import('/ui/dom.js').then(({ date }) => date(arguments[0]))"
+    clock = "return import('/ui/shared/dom.js').then(({ date }) => date(arguments[0]))"
     slow_since, failing_since = (page.browser.run(clock, timestamps[step]) for step in (30, 45))
 
     page.click(".queue-summary a", "a/b")

@@ -77,7 +77,9 @@ impl GuardedRouter {
 
     fn add(mut self, route: Route, handler: MethodRouter<State>) -> Self {
         self.routes.push(route);
-        Self { router: self.router.route(route.path, handler), ..self }
+        // The name of a file includes its folder. OpenAPI has no syntax for a parameter that spans segments.
+        let path = route.path.replace("{file}", "{*file}");
+        Self { router: self.router.route(&path, handler), ..self }
     }
 }
 

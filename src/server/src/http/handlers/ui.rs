@@ -84,21 +84,28 @@ fn etag(body: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, io};
+    use std::{fs, io, path::PathBuf};
 
     use super::*;
+
+    fn files_below(path: PathBuf) -> Vec<PathBuf> {
+        if path.is_file() {
+            return vec![path];
+        }
+        fs::read_dir(path).unwrap().flat_map(|entry| files_below(entry.unwrap().path())).collect()
+    }
 
     #[test]
     fn every_ui_file_is_served() {
         let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
-        let entries = fs::read_dir(folder).expect("the folder");
-        let mut names: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        let paths = files_below(folder.into());
+        let mut names: Vec<_> = paths.iter().map(|path| path.strip_prefix(folder).unwrap().to_str().unwrap()).collect();
         // Type declarations are only for the type checker.
         names.retain(|name| !name.ends_with(".d.ts"));
-        names.sort();
+        names.sort_unstable();
 
-        let mut served: Vec<_> = FILES.iter().chain([&INDEX]).map(|file| file.name.to_owned()).collect();
-        served.sort();
+        let mut served: Vec<_> = FILES.iter().chain([&INDEX]).map(|file| file.name).collect();
+        served.sort_unstable();
 
         assert_eq!(names, served);
     }

@@ -119,7 +119,7 @@ async fn ui_files_are_cacheable_but_responses_are_not() {
     for path in ["/v1/jobs", "/v1/jobs/1", "/v1/jobs/77", "/metrics"] {
         cluster.get(0, path).await.assert_header("cache-control", "no-store");
     }
-    for path in ["/", "/ui/main.js"] {
+    for path in ["/", "/ui/main.js", "/ui/shared/api.js"] {
         cluster.get(0, path).await.assert_header("cache-control", "no-cache");
     }
     cluster.end().await;

@@ -1,0 +1,214 @@
+// The dialogs that edit one job: its command or arguments, its time limit and start deadline, and its resources.
+
+import { ask, number } from "../shared/api.js";
+import { report, requeue } from "../jobs/bulk.js";
+import { form, refreshSoon, typed } from "../shared/dom.js";
+import { isFinished, isRunning } from "../shared/job-state.js";
+import { isCommand } from "../shared/job-text.js";
+import { formatJson, parseTypedJson } from "../shared/json-view.js";
+import { GPU, requestedAmount } from "../shared/named-resources.js";
+import { done } from "../shared/notice.js";
+import { jobHref } from "../shared/routes.js";
+
+/**
+ * @typedef {object} Editor
+ * @property {{ name: string, label: string, value: string, type?: string }[]} fields
+ * @property {(values: Record<string, string>) => object} patchOf
+ */
+
+/**
+ * Returns the label of the button that calls `editJob`, or `null` if the job cannot be edited.
+ * @param {Job} job
+ */
+export function editLabel(job) {
+  if (isRunning(job) || job.replaced_by || !editorOf(job)) return null;
+  if (isFinished(job)) return "Edit and rerun";
+  return startsAfterEdit(job) ? "Edit and retry" : "Edit";
+}
+
+/**
+ * A finished job cannot change, so its edit submits a copy.
+ * @param {Job} job
+ */
+export async function editJob(job) {
+  const editor = editorOf(job);
+  if (!editor) return;
+  const { id } = job;
+  if (isFinished(job)) {
+    await form(`Edit and rerun job ${id}`, "Submit a copy", editor.fields, async (values) => {
+      /** @type {{ id: number }} */
+      const copy = await ask(`/v1/jobs/${id}/rerun`, "POST", { set: editor.patchOf(values) });
+      done(`Job ${id} resubmitted as job ${copy.id}.`, { href: jobHref(copy.id) });
+    });
+    refreshSoon();
+    return;
+  }
+  const verb = startsAfterEdit(job) ? "Save and retry" : "Save";
+  if (!(await form(`Edit job ${id}`, verb, editor.fields, (values) => save(job, editor.patchOf(values))))) return;
+  if (startsAfterEdit(job)) {
+    const result = await requeue([id], ["failed", "retrying"]);
+    if (result.changed.length + result.rejections.length > 0)
+      return report(result, { verb: "retry", outcome: "edited and queued for retry" });
+  }
+  done(`Job ${id} edited.`);
+  refreshSoon();
+}
+
+/** @param {Job} job */
+export async function editResources(job) {
+  const { id, needs } = job;
+  const names = [...new Set([GPU, ...Object.keys(job.resources)])];
+  const needFields = [
+    { name: "cores", label: "Cores", value: number(needs?.cores) },
+    { name: "ram_mb", label: "Memory (MB)", value: number(needs?.ram_mb) },
+    { name: "disk_mb", label: "Disk (MB)", value: number(needs?.disk_mb) },
+  ];
+  const namedFields = names.map((name) => ({
+    name: `resources.${name}`,
+    label: name === GPU ? "GPUs" : `Resource ${name}`,
+    value: requestedAmount(job, name),
+  }));
+  const fields = [...(needs ? needFields : []), ...namedFields];
+  await form(`Edit the resources of job ${id}`, "Save", fields, (values) => {
+    // The patch removes a resource whose amount is null.
+    const amounts = names.map((name) => /** @type {const} */ ([name, decimal(values[`resources.${name}`]) || null]));
+    const changed = amounts.filter(([name, amount]) => (amount ?? 0) !== requestedAmount(job, name));
+    return ask(`/v1/jobs/${id}`, "PATCH", {
+      ...(needs && {
+        needs: { cores: decimal(values.cores), ram_mb: typed(values.ram_mb), disk_mb: typed(values.disk_mb) },
+      }),
+      ...(changed.length > 0 && { resources: Object.fromEntries(changed) }),
+    });
+  });
+  refreshSoon();
+}
+
+/** @param {Job} job */
+function startsAfterEdit({ state }) {
+  return state === "failed" || state === "retrying";
+}
+
+/**
+ * Rejects the edit if someone else changed the same work. The version that the dialog opened with cannot decide that,
+ * because every attempt of a retrying job increases the version.
+ * @param {Job} job
+ * @param {object} patch
+ */
+async function save(job, patch) {
+  /** @type {Job} */
+  const current = await ask(`/v1/jobs/${job.id}?fields=ops,version`);
+  if (formatJson(current.ops.map(specOf)) !== formatJson(job.ops.map(specOf)))
+    throw new Error(`Job ${job.id} was edited while this dialog was open. Close the dialog to see the changes.`);
+  await ask(`/v1/jobs/${job.id}`, "PATCH", { ...patch, version: current.version });
+}
+
+/**
+ * @param {Job} job
+ * @returns {Editor | null}
+ */
+function editorOf(job) {
+  // The copy of a finished job does not wait for the original's dependencies.
+  const ops = isFinished(job) ? job.ops.map((op) => ({ ...op, depends: [] })) : job.ops;
+  if (!ops.some(({ kind }) => isCommand(kind))) return withDeadline(payloadEditor(ops), job);
+  // Replacing several ops would write back the placeholders of hidden environment variables.
+  return ops.length === 1 ? withDeadline(commandEditor(ops[0], job.timeout_s), job) : null;
+}
+
+/**
+ * @param {Editor | null} editor
+ * @param {Job} job
+ * @returns {Editor | null}
+ */
+function withDeadline(editor, job) {
+  if (!editor) return null;
+  const value = Number.isFinite(job.expire_ms) ? String(job.expire_ms / 1000) : "";
+  return {
+    fields: [...editor.fields, { name: "expire", label: "Start within (seconds)", value }],
+    patchOf: (values) => {
+      const seconds = optionalDecimal(values.expire);
+      const deadline = { expire_ms: typeof seconds === "number" ? Math.round(seconds * 1000) : seconds };
+      return { ...editor.patchOf(values), ...(values.expire !== value && deadline) };
+    },
+  };
+}
+
+/** @param {number | null | undefined} seconds */
+function timeLimitField(seconds) {
+  return { name: "limit", label: "Time limit (seconds)", value: seconds ? String(number(seconds)) : "" };
+}
+
+/**
+ * @param {Op} op
+ * @param {number | null} timeLimit
+ * @returns {Editor | null}
+ */
+function commandEditor({ args: { shell, argv, cwd } = {} }, timeLimit) {
+  if (shell === undefined && !argv) return null;
+  const command = argv
+    ? { label: "Program and arguments (JSON)", value: formatJson(argv) }
+    : { label: "Command", value: shell ?? "" };
+  return {
+    fields: [
+      { name: "command", type: "textarea", ...command },
+      { name: "cwd", label: "Working directory", value: cwd ?? "" },
+      timeLimitField(timeLimit),
+    ],
+    patchOf: (values) => ({
+      ...(argv ? { argv: parseTypedJson(values.command) } : { shell: values.command }),
+      ...(values.cwd !== (cwd ?? "") && { cwd: values.cwd.trim() || null }),
+      ...(values.limit !== timeLimitField(timeLimit).value && { timeout_s: optionalDecimal(values.limit) }),
+    }),
+  };
+}
+
+/**
+ * Edits the first op that has not succeeded. The patch replaces `ops`, because a patch of `args` would be merged into
+ * the old arguments, which keeps deleted keys and drops nulls.
+ * @param {Op[]} ops
+ * @returns {Editor | null}
+ */
+function payloadEditor(ops) {
+  const edited = ops.find(({ status }) => status !== "success") ?? ops[0];
+  const { body, args = null } = edited;
+  if (typeof body === "object") return null;
+  const field =
+    body === undefined ? { label: "Arguments (JSON)", value: formatJson(args) } : { label: "Body", value: body };
+  return {
+    fields: [{ name: "payload", type: "textarea", ...field }, timeLimitField(edited.timeout_s)],
+    patchOf: ({ payload, limit }) => {
+      const input = body === undefined ? { args: parseTypedJson(payload) } : { body: payload };
+      const change = { ...input, timeout_s: optionalDecimal(limit) };
+      return { ops: ops.map((op) => ({ ...specOf(op), ...ownPriority(op, ops), ...(op === edited && change) })) };
+    },
+  };
+}
+
+/** @param {Op} op */
+function specOf({ kind, args, body, timeout_s: timeout, depends }) {
+  return { kind, args, body, timeout_s: timeout, depends };
+}
+
+/**
+ * An op reports its effective priority, which is the job's priority unless the ops differ.
+ * @param {Op} op
+ * @param {Op[]} ops
+ */
+function ownPriority({ priority }, ops) {
+  return ops.some((other) => other.priority !== priority) && { priority };
+}
+
+/**
+ * Returns text that is not a number unchanged, so that the server explains the error.
+ * @param {string} text
+ */
+function decimal(text) {
+  return Number.isFinite(Number(text)) ? Number(text) : text;
+}
+
+/**
+ * Returns `null` for an empty field, with which a patch removes the setting.
+ * @param {string} text
+ */
+function optionalDecimal(text) {
+  return text.trim() === "" ? null : decimal(text);
+}

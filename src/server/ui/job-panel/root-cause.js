@@ -1,0 +1,122 @@
+// Follows a job's dependencies and children to the job that is ultimately responsible for its state.
+
+import { DEPENDENCY_FIELDS, endedByDependency } from "../jobs/dependencies.js";
+import { count, h } from "../shared/dom.js";
+import { ACTIONS, changeButton, runAction } from "../jobs/job-actions.js";
+import { fetchJobs } from "../shared/job-queries.js";
+import { isFinished, toneOf } from "../shared/job-state.js";
+import { failureSummary, jobLink, jobName } from "../shared/job-text.js";
+import { describeWaitReason } from "../shared/wait-reasons.js";
+
+const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons`;
+const MAX_NAMED_STEPS = 4;
+
+/**
+ * How each state ends the explanation. The states that need the user's attention come first.
+ * @type {Record<JobState, string>}
+ */
+const OUTCOMES = {
+  failed: "failed",
+  on_hold: "is on hold",
+  canceled: "was canceled",
+  succeeded: "succeeded",
+  retrying: "is retrying",
+  scheduled: "is scheduled",
+  waiting: "is waiting",
+  running: "is running",
+};
+
+/**
+ * @typedef {object} RootCause
+ * @property {Job[]} path The known jobs from the first dependency to the most important root cause.
+ * @property {boolean} isIndirect Whether the path omits jobs.
+ * @property {Job[]} roots All root causes.
+ */
+
+/**
+ * @param {Job} job
+ * @param {Why | null} why
+ * @param {JobGraph} graph
+ * @returns {Promise<RootCause | null>}
+ */
+export async function findRootCause(job, why, graph) {
+  if (endedByDependency(job)) return traceFinishedJob(job, graph);
+  if (!why) return null;
+  const known = await fetchJobs(
+    why.root_causes.map(({ id }) => id),
+    FIELDS,
+  );
+  const roots = why.root_causes.flatMap((cause) =>
+    known.filter(({ id }) => id === cause.id).map((root) => ({ ...root, wait_reasons: cause.wait_reasons })),
+  );
+  if (roots.length === 0) return null;
+  const isDirect = roots[0].parent === job.id || why.blocked_by.some(({ id }) => id === roots[0].id);
+  return { path: [roots[0]], isIndirect: !isDirect, roots };
+}
+
+/**
+ * @param {Job} job
+ * @param {RootCause} cause
+ */
+export function rootCauseCallout(job, { path, isIndirect, roots }) {
+  const root = path[path.length - 1];
+  const { state } = root;
+  const relation = isFinished(job) ? "depends on" : "is waiting for";
+  const indirectRelation = isFinished(job) ? "indirectly depends on" : "is indirectly waiting for";
+  const steps = path.map((step, index) => [index > 0 && `, which ${relation} `, jobLink(step)]);
+  const waitReason =
+    state !== "running" && root.wait_reasons.length > 0 && describeWaitReason(root.wait_reasons[0], root);
+  const detail = state === "failed" || state === "retrying" ? failureSummary(root) : waitReason;
+
+  const action = state === "on_hold" ? ACTIONS.unhold : ACTIONS.retry;
+  const fixable = roots.filter((cause) => action.appliesTo(cause) && !endedByDependency(cause));
+  const label = `${action.label} ${fixable.length === 1 ? jobName(fixable[0]) : count(fixable.length, "job")}`;
+  return h(
+    `div.callout.${toneOf(state)}`,
+    { "data-key": "root-cause" },
+    h("h3", {}, "Root cause"),
+    h("p", {}, `This job ${isIndirect ? indirectRelation : relation} `, steps, `, which ${OUTCOMES[state]}.`),
+    detail && h("p", {}, h("code", {}, detail)),
+    fixable.length > 0 && changeButton(fixable, label, () => runAction(action, fixable), action),
+  );
+}
+
+/**
+ * The server reports root causes only for unfinished jobs.
+ * @param {Job} job
+ * @param {JobGraph} graph
+ * @returns {Promise<RootCause | null>}
+ */
+async function traceFinishedJob(job, graph) {
+  const finished = new Map(graph.jobs.filter(isFinished).map(({ id, status }) => [id, status]));
+  const unmet = graph.edges.filter(({ from, accept }) => {
+    const status = finished.get(from);
+    return status && !(accept.length > 0 ? accept : ["success", "error"]).includes(status);
+  });
+  const candidates = await fetchJobs([...new Set(unmet.map(({ from }) => from))], FIELDS);
+  /** @type {(dependent: Job) => Job[]} The jobs that made a job finish without running. */
+  const causesOf = (dependent) => {
+    const edges = endedByDependency(dependent) ? unmet.filter(({ to }) => to === dependent.id) : [];
+    return candidates.filter(({ id }) => edges.some(({ from }) => from === id));
+  };
+  /** @type {Map<number, Job>} The job through which the search reached each dependency. */
+  const dependentOf = new Map();
+  /** @type {Job[]} */
+  const roots = [];
+  const pending = [job];
+  for (const dependent of pending) {
+    const causes = causesOf(dependent);
+    if (causes.length === 0 && dependent !== job) roots.push(dependent);
+    for (const cause of causes.filter(({ id }) => !dependentOf.has(id) && id !== job.id)) {
+      dependentOf.set(cause.id, dependent);
+      pending.push(cause);
+    }
+  }
+  const order = Object.keys(OUTCOMES);
+  roots.sort((a, b) => order.indexOf(a.state) - order.indexOf(b.state));
+  const path = [];
+  for (let step = roots.at(0); step && step !== job; step = dependentOf.get(step.id)) path.unshift(step);
+  if (path.length === 0) return null;
+  const isIndirect = path.length > MAX_NAMED_STEPS;
+  return { path: isIndirect ? path.slice(-1) : path, isIndirect, roots };
+}
