@@ -368,6 +368,10 @@ def check_administration(contract: Contract) -> None:
     policy = {"live_jobs_max": 10**6, "archive_after_ms": 10**9, "delete_after_ms": None, "on_failure_run": None}
     invoke("setPolicy", body={**policy, "bury_impossible": False, "pool_timeout_ms": 10_000})
     invoke("setPolicy", body={"live_jobs_max": -1}, expect=400)
+    invoke("previewPolicy", body={"delete_after_ms": 10**9})
+    invoke("previewPolicy", body={"live_jobs_max": -1}, expect=400)
+    invoke("parseValues", duration="90", period="2 weeks", count="2,000", cron="@daily", time_zone="Europe/Berlin")
+    invoke("parseValues", period="6M", expect=400)
     invoke("forgetResourceGroup", "r")
     invoke("forgetResourceGroup", "r", expect=404)
 
@@ -395,6 +399,9 @@ def check_schedules(contract: Contract) -> None:
     invoke("addSchedule", "daily", body={**daily, "if_absent": True, "spec": spec})
     invoke("addSchedule", "daily", body={**daily, "if_absent": True, "spec": spec}, expect=409)
     invoke("addSchedule", "soon", body={"every_ms": 1_000, "spec": {**spec, "unique": "one"}})
+
+    invoke("editSchedule", "daily", body={"missed": "once", "spec": {"retries": 1}})
+    invoke("editSchedule", "missing", body={"every_ms": 60_000}, expect=404)
 
     invoke("pauseSchedule", "daily")
     invoke("showSchedule", "daily", whole="true")

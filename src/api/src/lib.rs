@@ -120,7 +120,9 @@ pub use messages::rerun::{RerunJobsRequest, RerunJobsResponse, RerunResult};
 #[doc(hidden)]
 pub use messages::results::{ResultPage, ResultRecord};
 pub use messages::retention::{DeleteAfter, QueueRetentionView};
-pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
+pub use messages::schedule::{
+    RunAnswer, ScheduleDefinition, ScheduleEditRequest, ScheduleRequest, ScheduleView, TakenView,
+};
 #[doc(hidden)]
 pub use messages::schedule_runs::ScheduleRunView;
 pub use messages::settings::{LOSES_OUTPUT, PolicyRequest, PolicyView, WorkerRequest};
@@ -172,7 +174,7 @@ pub use raftq_types::{
 pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
 #[doc(hidden)]
 pub use spec::command_key::{command_directory, revision_digest, text_digest};
-pub use spec::from_model::{Patch, differences};
+pub use spec::from_model::{Patch, RestartChoice, differences};
 pub use spec::inline_environment::write_environment;
 #[doc(hidden)]
 pub use spec::legacy_key::legacy_inherited;

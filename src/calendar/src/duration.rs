@@ -1,19 +1,58 @@
-//! Durations as users write them.
+//! Durations as users write them, in flags and in the forms of the web UI.
 
 use std::time::Duration;
 
 use raftq_types::units::time_unit_ms;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum InvalidDuration {
+pub(crate) enum InvalidDuration {
     Syntax,
     /// The unknown unit.
     Unit(Box<str>),
     OutOfRange,
 }
 
+/// Parses a duration such as `1500ms`, `10min` or `1h30m`, or Slurm's `1:00:00` and `2-12:00:00`. A bare number means
+/// seconds.
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    if let Some(time) = parse_clock_duration(text) {
+        return Ok(time);
+    }
+    let duration = match text.trim().parse() {
+        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| InvalidDuration::OutOfRange),
+        Err(_) => parse_terms(text),
+    };
+    duration.map_err(|error| match error {
+        InvalidDuration::Syntax => format!("invalid duration '{text}': expected a value such as 1h, 90m or 3600"),
+        InvalidDuration::Unit(unit) => {
+            format!("invalid time unit '{unit}': expected ms, s, m, h, d or w, or a name such as min or hours")
+        }
+        InvalidDuration::OutOfRange => format!("invalid duration '{text}': the value is out of range"),
+    })
+}
+
+/// Parses a period after which jobs are archived or deleted, or `never`. It needs a unit, because `90` could mean
+/// seconds or days.
+pub fn parse_retention(text: &str) -> Result<Option<Duration>, String> {
+    match text.trim().parse::<f64>() {
+        Ok(number) if number > 0.0 => Err(format!("invalid period '{text}': add a unit, as in {number}d or {number}s")),
+        _ if text.trim() == "never" => Ok(None),
+        _ => parse_duration(text).map(Some),
+    }
+}
+
+/// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
+pub fn parse_clock_duration(text: &str) -> Option<Duration> {
+    let (days, clock) = text.split_once('-').unwrap_or(("0", text));
+    let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
+    let [hours, minutes, seconds] = parts?[..] else { return None };
+    let hours = days.parse::<u64>().ok()?.checked_mul(24)?.checked_add(hours)?;
+    let is_clock = minutes < 60 && seconds < 60;
+    is_clock.then(|| hours.checked_mul(3600)).flatten().map(|whole| Duration::from_secs(whole + minutes * 60 + seconds))
+}
+
 /// Parses a duration such as `2h`, `1h30m` or `90 min`. Every number requires a unit.
-pub fn parse_duration(text: &str) -> Result<Duration, InvalidDuration> {
+pub(crate) fn parse_terms(text: &str) -> Result<Duration, InvalidDuration> {
     let mut rest = text.trim();
     let mut sum = Duration::ZERO;
     loop {
@@ -43,7 +82,7 @@ mod tests {
         for (text, seconds) in
             [("10min", 600), ("2H", 7200), ("1w", 604_800), ("90sec", 90), ("1 hour 30 Minutes", 5400), ("1e3s", 1000)]
         {
-            assert_eq!(parse_duration(text), Ok(Duration::from_secs(seconds)), "{text}");
+            assert_eq!(parse_terms(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
     }
 
@@ -58,7 +97,7 @@ mod tests {
             ("1h-5m", InvalidDuration::OutOfRange),
             ("1e400s", InvalidDuration::OutOfRange),
         ] {
-            assert_eq!(parse_duration(text), Err(error), "{text}");
+            assert_eq!(parse_terms(text), Err(error), "{text}");
         }
     }
 }

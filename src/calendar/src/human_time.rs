@@ -202,7 +202,7 @@ fn parse_time_of_day(word: &str) -> Option<(Time, u64)> {
 
 /// Parses a duration such as `2h`, `1h30m` or `90 min`. Every number requires a unit.
 fn parse_duration_ms(text: &str) -> Option<u64> {
-    let milliseconds = u64::try_from(crate::duration::parse_duration(text).ok()?.as_millis()).ok()?;
+    let milliseconds = u64::try_from(crate::duration::parse_terms(text).ok()?.as_millis()).ok()?;
     (1..DURATION_MS_MAX).contains(&milliseconds).then_some(milliseconds)
 }
 

@@ -52,6 +52,15 @@ impl Command {
                 }
                 Self::Chunk { command, versions: versions_of(&left, ids, versions), ids: left, next: *next }
             }
+            // Only the restart can be postponed, after the edit has changed the job's version.
+            (Self::EditAndRestart { id, step, .. }, CommandResponse::Jobs(_)) => {
+                Self::RetryFrom { id: *id, step: step.clone() }
+            }
+            (Self::IfVersion { command, .. }, CommandResponse::Jobs(_))
+                if matches!(**command, Self::EditAndRestart { .. }) =>
+            {
+                command.remainder(partial)
+            }
             (_, CommandResponse::Jobs(results)) => {
                 let mut command = self.clone();
                 if let Some(ids) = command.job_ids_mut() {

@@ -29,6 +29,14 @@ pub fn size_unit_bytes(name: &str) -> Option<u64> {
     find_unit(&SIZE_UNITS, name)
 }
 
+/// Parses a whole number, in which commas can separate the thousands.
+pub fn parse_count(text: &str) -> Result<u64, String> {
+    let groups: Vec<&str> = text.trim().split(',').collect();
+    let is_grouped = !groups[0].is_empty() && groups[1..].iter().all(|group| group.len() == 3);
+    let count = groups.concat().parse().ok().filter(|_| is_grouped);
+    count.ok_or_else(|| format!("invalid number '{text}': expected a whole number such as 5000 or 2,000,000"))
+}
+
 fn find_unit(units: &[(&[&str], u64)], name: &str) -> Option<u64> {
     let unit = units.iter().find(|(names, _)| names.iter().any(|known| known.eq_ignore_ascii_case(name)));
     unit.map(|(_, factor)| *factor)

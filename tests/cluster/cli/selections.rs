@@ -140,3 +140,15 @@ fn rerun_more_jobs_than_fit_in_a_request_changes_nothing() {
 
     assert_eq!(piped(&cluster, "submit -q idle -- true"), "10002\n");
 }
+
+#[test]
+fn shorten_retention_on_terminal_counts_the_jobs_and_asks() {
+    let cluster = Cluster::of_one();
+    bash(&cluster, "for queue in a a b; do raftq cancel $(raftq submit -q $queue --delay 1h -- true); done");
+
+    for (command, question) in [("policy", "delete 3 jobs?"), ("queue set a", "delete 2 jobs?")] {
+        let shown = declined(&cluster, &format!("{command} --delete-after 0"));
+        assert!(shown.contains(question) && shown.contains("nothing was changed"), "{shown}");
+    }
+    assert_eq!(piped(&cluster, "list --state canceled -o id").lines().count(), 3);
+}

@@ -54,12 +54,30 @@ fn retry_by_selection_skips_child_whose_parent_received_its_failure() {
 }
 
 #[test]
-fn edit_arguments_of_workflow_says_that_its_children_keep_theirs() {
+fn edit_arguments_of_workflow_requires_choosing_its_restart() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     refund_order(&session);
+    let arguments = || session.get("/v1/jobs/1").ok()["ops"][0]["args"].clone();
+    let original = arguments();
 
-    piped_with_note(&cluster, "edit 1 --args 7", "children keep their old arguments");
+    for (flags, cause) in [("1", "--from STEP"), ("-q q", "--from STEP"), ("1 --from chrage", "no step 'chrage'")] {
+        let rejected = bash(&cluster, &format!("raftq edit {flags} --args 7 2>&1"));
+        assert!(rejected.code != 0 && rejected.stdout.contains(cause), "{flags}: {}", rejected.stdout);
+        assert_eq!(arguments(), original, "{flags}");
+    }
+
+    piped(&cluster, "edit 1 --retries 2");
+    piped(&cluster, "edit 1 --args 7 --keep-steps");
+    assert_eq!((arguments(), session.status(1)), (json!(7), "buried".into()));
+
+    piped(&cluster, "edit 1 --args 8 --from charge");
+    assert_eq!((arguments(), session.status(1)), (json!(8), "queued".into()));
+    assert_eq!(session.get("/v1/jobs/1/steps").ok()["steps"][0]["status"], "reopened");
+
+    let queued = bash(&cluster, "raftq edit 1 --args 9 --from charge 2>&1");
+    assert!(queued.stdout.contains("on hold first"), "{}", queued.stdout);
+    assert_eq!(arguments(), 8);
 }
 
 #[test]

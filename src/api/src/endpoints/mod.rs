@@ -15,6 +15,7 @@
 mod bodies;
 mod join_bodies;
 mod plan_bodies;
+mod preview_bodies;
 mod queries;
 mod select_bodies;
 mod table;
@@ -25,7 +26,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use raftq_types::access::permissions::AccessAction;
 use serde::Serialize;
 
-pub use self::{bodies::*, join_bodies::*, plan_bodies::*, queries::*, select_bodies::*, table::*};
+pub use self::{bodies::*, join_bodies::*, plan_bodies::*, preview_bodies::*, queries::*, select_bodies::*, table::*};
 
 /// The OpenAPI specification of all operations.
 pub const OPENAPI: &str = include_str!("../../openapi.json");

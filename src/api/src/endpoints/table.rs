@@ -331,6 +331,9 @@ endpoints! {
         /// Changes the cluster policy.
         SetPolicy = Put "/policy", AdministerAll, body: api::PolicyRequest => api::PolicyResponse;
 
+        /// Shows how many jobs a change of the policy would delete, without changing anything.
+        PreviewPolicy = Post "/policy/preview", AdministerAll, body: api::PolicyRequest => super::PolicyPreview;
+
         /// Returns totals, rates and learned resource usage.
         ShowStats = Get "/stats", ReadCluster => api::StatsResponse;
 
@@ -370,6 +373,12 @@ endpoints! {
         ///
         /// The history of earlier occurrences is retained.
         AddSchedule(String) = Put "/schedules/{name}", Operate, body: api::ScheduleRequest
+            => api::ScheduleView;
+
+        /// Changes parts of a schedule.
+        ///
+        /// The schedule keeps its submitter and its tenant. A key that was derived from the command follows a new command.
+        EditSchedule(String) = Patch "/schedules/{name}", Operate, body: api::ScheduleEditRequest
             => api::ScheduleView;
 
         /// Removes a schedule. Jobs that the schedule submitted remain.
@@ -550,6 +559,9 @@ endpoints! {
         ///
         /// Any other node responds with `conflict` and the cause `no_test_clock`.
         ShowIdle = Get "/test/idle", AdministerAll => bodies::IdleResponse;
+
+        /// Parses durations, numbers and cron expressions as the CLI does.
+        ParseValues = Get "/parse", AnyToken, query: super::ParseQuery => super::ParseResponse;
 
         /// Shows this document.
         ShowContract = Get "/openapi.json", Public => serde_json::Value;

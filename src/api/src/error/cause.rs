@@ -107,6 +107,9 @@ impl CauseDetails {
             StateCause::IdempotencyKeyReused { name, .. }
             | StateCause::StepChanged { name }
             | StateCause::NoStep { name }
+            | StateCause::StepNotWaiting { name }
+            | StateCause::LimitExists { name }
+            | StateCause::ScheduleChanged { name }
             | StateCause::NoUniqueJob { name }
             | StateCause::NoBatch { group: name }
             | StateCause::AmbiguousCallback { group: name, .. }

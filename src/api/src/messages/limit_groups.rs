@@ -36,6 +36,9 @@ pub struct EditLimitRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub delay_ms: Option<u64>,
+    /// Rejects the request with `conflict` if the group has a concurrency limit or a rate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub if_absent: bool,
 }
 
 /// A limit group.
@@ -77,13 +80,14 @@ impl EditLimitRequest {
     /// Converts the request to a command. A request with only `max` works at every feature level.
     pub fn into_command(self, name: Arc<str>) -> Result<Command, Refusal> {
         match self {
-            Self { max: None, rate: None, delay_ms: None } => {
+            Self { max: None, rate: None, delay_ms: None, .. } => {
                 Err(Refusal::invalid("max", "expected at least one of max, rate and delay_ms"))
             }
-            Self { max: Some(max), rate: None, delay_ms: None } => Ok(Command::Limit { name, max }),
-            Self { max, rate, delay_ms } => {
+            Self { max: Some(max), rate: None, delay_ms: None, if_absent: false } => Ok(Command::Limit { name, max }),
+            Self { max, rate, delay_ms, if_absent } => {
                 let rate = rate.map(|rate| rate.as_deref().map(parse_rate).transpose()).transpose()?;
-                Ok(Command::EditLimit { name, change: LimitChange { max, rate, delay_ms } })
+                let change = LimitChange { max, rate, delay_ms };
+                Ok(if if_absent { Command::CreateLimit { name, change } } else { Command::EditLimit { name, change } })
             }
         }
     }

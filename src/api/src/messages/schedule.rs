@@ -12,11 +12,13 @@ use raftq_types::{
     schedule::{self, Missed, NextSlot, Overlap, SlotOutcome, Timing},
 };
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 
 use super::{schedule_runs::ScheduleRunView, submit::encode_environment};
 #[cfg(test)]
 use crate::openapi::schema;
 use crate::{
+    Patch,
     error::ErrorBody,
     json::{object, unknown_fields},
     spec::Spec,
@@ -67,6 +69,58 @@ pub struct ScheduleRequest {
     pub whole_run: bool,
 }
 
+/// Changes to a schedule. An absent field leaves its setting unchanged.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "ScheduleEdit"))]
+pub struct ScheduleEditRequest {
+    /// Replaces the timing, together with `time_zone`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cron: Option<Box<str>>,
+    /// The IANA time zone of `cron`. The default is UTC.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<Box<str>>,
+    /// Replaces the timing, instead of `cron`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub every_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missed: Option<Missed>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Overlap>,
+    /// Accompanies `overlap: skip`, as in a definition.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub whole_run: bool,
+    /// Changes to the job's spec, as in an edit of a job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<crate::endpoints::EditRequest>"))]
+    pub spec: Option<Box<RawValue>>,
+}
+
+impl ScheduleEditRequest {
+    /// Returns the edit without its spec, and the patch from which to build that spec.
+    #[doc(hidden)]
+    pub fn into_parts(self) -> Result<(command::ScheduleEdit, Option<Patch>), Refusal> {
+        let Self { cron, time_zone, every_ms, missed, overlap, whole_run, spec } = self;
+        check_whole_run(whole_run, overlap)?;
+
+        let sets_timing = cron.is_some() || time_zone.is_some() || every_ms.is_some();
+        let timing = ScheduleRequest { cron, time_zone, every_ms, ..ScheduleRequest::default() };
+        let timing = sets_timing.then(|| timing.timing()).transpose()?;
+
+        let patch = spec.map(|spec| Patch::read(spec.get().as_bytes()).map_err(|refusal| refusal.within("spec")));
+        let patch = patch.map(|patch| patch?.only_for_spec("spec")).transpose()?;
+        let overlap = overlap.map(|overlap| (overlap, whole_run));
+        Ok((command::ScheduleEdit { timing, missed, overlap, spec: None }, patch))
+    }
+}
+
+fn check_whole_run(whole_run: bool, overlap: Option<Overlap>) -> Result<(), Refusal> {
+    if whole_run && overlap != Some(Overlap::Skip) {
+        return Err(Refusal::invalid("whole_run", "requires `overlap` to be `skip`"));
+    }
+    Ok(())
+}
+
 /// A decoded definition, and the environment that has to be stored before it.
 pub struct ScheduleDefinition {
     pub definition: command::Definition,
@@ -76,9 +130,7 @@ pub struct ScheduleDefinition {
 impl ScheduleRequest {
     /// Checks the form only. The calendar checks whether the timing makes sense.
     pub fn into_queue(self) -> Result<ScheduleDefinition, Refusal> {
-        if self.whole_run && self.overlap != Overlap::Skip {
-            return Err(Refusal::invalid("whole_run", "requires `overlap` to be `skip`"));
-        }
+        check_whole_run(self.whole_run, Some(self.overlap))?;
 
         let timing = self.timing()?;
         let Some(mut spec) = self.spec else {

@@ -36,12 +36,28 @@ pub struct SignalRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(min = 1, max = limits::NAME_BYTES_MAX)))]
     pub key: Option<Box<str>>,
+    /// Delivers the signal only to this step of this job. Unless the step is waiting for the signal, the request is
+    /// rejected with `conflict`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Name>"))]
+    pub step: Option<Arc<str>>,
+    /// The op that `step` belongs to. The default is the current op.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub op: Option<u32>,
 }
 
 impl SignalRequest {
     /// Converts the request to the core's type.
     #[doc(hidden)]
-    pub fn into_queue(self) -> Result<Signal, Refusal> {
+    pub fn into_command(mut self, id: JobId) -> Result<Command, Refusal> {
+        match (self.step.take(), self.op) {
+            (Some(step), op) => Ok(Command::SignalStep { id, op, step, signal: self.into_signal()? }),
+            (None, None) => Ok(Command::Signal { id, signal: self.into_signal()? }),
+            (None, Some(_)) => Err(Refusal::invalid("op", "requires `step`")),
+        }
+    }
+
+    fn into_signal(self) -> Result<Signal, Refusal> {
         let signal = Signal { name: self.name, value: validate_optional_json("value", self.value)?, key: self.key };
         signal.check().map(|()| signal)
     }
@@ -93,7 +109,7 @@ impl UniqueSignalRequest {
     pub fn into_command(self) -> Result<Command, Refusal> {
         let Self { unique, name, value, key, job } = self;
         raftq_types::limits::check_name("unique", &unique)?;
-        let signal = SignalRequest { name, value, key }.into_queue()?;
+        let signal = SignalRequest { name, value, key, ..SignalRequest::default() }.into_signal()?;
         let job = job.map(|raw| decode_job(&raw, &unique)).transpose().map_err(|refusal| refusal.within("job"))?;
         Ok(Command::SignalByKey { unique, signal, job })
     }

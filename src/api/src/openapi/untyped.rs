@@ -224,6 +224,14 @@ schema::implement!(EditRequest as "Edit", |generator| {
         "type": "integer",
         "format": "int64",
     });
+    fields["from_step"] = json!({
+        "description": "Also retries the workflow from this step. New arguments for a workflow require this or `keep_steps`.",
+        "type": "string",
+    });
+    fields["keep_steps"] = json!({
+        "description": "Keeps the steps that the workflow has recorded with its old arguments.",
+        "type": "boolean",
+    });
     // Nested objects are patches too.
     fields["needs"]["anyOf"][0] = generator.subschema_for::<EditNeeds>().into();
     fields["backoff"]["anyOf"][0] = generator.subschema_for::<EditBackoff>().into();

@@ -1,6 +1,9 @@
 //! Converts a stored spec back to the API's form, and applies edits to it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raftq_types::{
     ids::Index,
@@ -25,10 +28,34 @@ use crate::json::{
 
 /// A JSON merge patch over a spec (RFC 7396): a field replaces the old value, an object is merged field by field,
 /// `null` removes a field. Fields of a job's only op may be given at the job, as in a submission. In addition to a
-/// spec's fields it may have `version`: the job must still have this version.
+/// spec's fields it may have `version`, which the job must still have, and the fields of a [`RestartChoice`].
 pub struct Patch {
     changes: RawFields,
     pub version: Option<Index>,
+    pub restart: Option<RestartChoice>,
+}
+
+/// What an edit does with the steps that a workflow has recorded.
+pub enum RestartChoice {
+    /// `from_step`: this step and all later steps run again.
+    FromStep(Arc<str>),
+    /// `keep_steps`: the workflow continues after its recorded steps.
+    KeepSteps,
+}
+
+impl RestartChoice {
+    fn take(changes: &mut RawFields) -> Result<Option<Self>, Refusal> {
+        let step = changes.remove("from_step").map_or(Ok(None), |step| serde_json::from_str(step.get()));
+        let step = step.map_err(|_| Refusal::invalid("from_step", "expected the name of a step"))?;
+        let keeps = changes.remove("keep_steps").map_or(Ok(None), |keeps| serde_json::from_str(keeps.get()));
+        let keeps = keeps.map_err(|_| Refusal::invalid("keep_steps", "expected true or false"))?;
+
+        match (step, keeps) {
+            (Some(_), Some(true)) => Err(Refusal::invalid("keep_steps", "expected from_step or keep_steps, not both")),
+            (Some(step), _) => Ok(Some(Self::FromStep(step))),
+            (None, keeps) => Ok((keeps == Some(true)).then_some(Self::KeepSteps)),
+        }
+    }
 }
 
 impl Patch {
@@ -38,13 +65,22 @@ impl Patch {
             let number = parse_integer(version.get()).and_then(|number| u64::try_from(number).ok());
             number.map(Index).ok_or_else(|| Refusal::invalid("version", "expected the job's version number"))
         });
+        let restart = RestartChoice::take(&mut changes)?;
         if let Some(field) = IMMUTABLE_FIELDS.iter().find(|field| changes.contains_key(**field)) {
             return Err(immutable_field_error(field));
         }
         for (field, value) in &changes {
             json::check(value.get()).map_err(|error| Refusal::invalid(&**field, error))?;
         }
-        Ok(Self { changes, version: version.transpose()? })
+        Ok(Self { changes, version: version.transpose()?, restart })
+    }
+
+    /// Rejects the fields that only an edit of a job has. `field` is where the request has the patch.
+    pub fn only_for_spec(self, field: &str) -> Result<Self, Refusal> {
+        if self.restart.is_some() || self.version.is_some() {
+            return Err(Refusal::invalid(field, "version, from_step and keep_steps apply only to an edit of a job"));
+        }
+        Ok(self)
     }
 
     pub fn names_needs(&self) -> bool {

@@ -50,7 +50,7 @@ pub async fn run(context: &CliContext, args: SignalArgs) -> CliResult {
     };
     let job = or_submit.as_deref().map(parse_spec).transpose().map_err(CliError::usage)?;
     // Without an ID, the name and the value are the first two words.
-    let SignalRequest { name, value, key } = build_signal(&id, name, text, key)?;
+    let SignalRequest { name, value, key, .. } = build_signal(&id, name, text, key)?;
     send_by_key(context, &UniqueSignalRequest { unique: unique.into(), name, value, key, job }).await
 }
 
@@ -67,7 +67,7 @@ fn build_signal(
         (value, None) => value.as_deref().map(parse_value).transpose().map_err(CliError::usage)?,
     };
     let key = key.unwrap_or_else(|| format!("{:032x}", rand::random::<u128>()));
-    Ok(SignalRequest { name: name.into(), value, key: Some(key.into()) })
+    Ok(SignalRequest { name: name.into(), value, key: Some(key.into()), ..SignalRequest::default() })
 }
 
 async fn send_by_key(context: &CliContext, request: &UniqueSignalRequest) -> CliResult {

@@ -12,49 +12,12 @@ use std::{
 use clap::builder::{PathBufValueParser, StringValueParser, TypedValueParser};
 use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
-use raftq_calendar::duration::{self, InvalidDuration};
+pub use raftq_calendar::duration::{parse_clock_duration, parse_duration, parse_retention};
 use raftq_calendar::{Direction, ReferenceTime, portable_zone_name};
 use raftq_common::{clock::Clock, home};
 use raftq_types::units;
 
 const MEGABYTE: u64 = 1 << 20;
-
-/// Parses a duration such as `1500ms`, `10min` or `1h30m`, or Slurm's `1:00:00` and `2-12:00:00`. A bare number means
-/// seconds.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    if let Some(time) = parse_clock_duration(text) {
-        return Ok(time);
-    }
-    let duration = match text.trim().parse() {
-        Ok(seconds) => Duration::try_from_secs_f64(seconds).map_err(|_| InvalidDuration::OutOfRange),
-        Err(_) => duration::parse_duration(text),
-    };
-    duration.map_err(|error| match error {
-        InvalidDuration::Syntax => format!("invalid duration '{text}': expected a value such as 1h, 90m or 3600"),
-        InvalidDuration::Unit(unit) => {
-            format!("invalid time unit '{unit}': expected ms, s, m, h, d or w, or a name such as min or hours")
-        }
-        InvalidDuration::OutOfRange => format!("invalid duration '{text}': the value is out of range"),
-    })
-}
-
-/// Parses a period after which jobs are archived or deleted. It needs a unit, because `90` could mean seconds or days.
-pub fn parse_retention(text: &str) -> Result<Duration, String> {
-    match text.trim().parse::<f64>() {
-        Ok(number) if number > 0.0 => Err(format!("invalid period '{text}': add a unit, as in {number}d or {number}s")),
-        _ => parse_duration(text),
-    }
-}
-
-/// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
-pub fn parse_clock_duration(text: &str) -> Option<Duration> {
-    let (days, clock) = text.split_once('-').unwrap_or(("0", text));
-    let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
-    let [hours, minutes, seconds] = parts?[..] else { return None };
-    let hours = days.parse::<u64>().ok()?.checked_mul(24)?.checked_add(hours)?;
-    let is_clock = minutes < 60 && seconds < 60;
-    is_clock.then(|| hours.checked_mul(3600)).flatten().map(|whole| Duration::from_secs(whole + minutes * 60 + seconds))
-}
 
 /// Parses a path. Expands a leading `~` or `$HOME`, because a shell does not expand the path in `--out=~/q.raftq`.
 pub fn parse_path() -> impl TypedValueParser<Value = PathBuf> {

@@ -142,7 +142,8 @@ impl<T> JobHandle<T> {
     /// Like [`JobHandle::send_signal`], but safe to repeat: the job accepts only the first signal with this key.
     pub async fn send_signal_with_key(&self, name: &str, value: impl Serialize, key: &str) -> Result<(), ClientError> {
         let value = encode_exact(&value).map_err(|error| encoding_error("the signal's value", &error))?;
-        let signal = SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()) };
+        let signal =
+            SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()), ..Default::default() };
         let response: SignalRecipient = self.client.endpoint(SendSignal(self.id)).body(&signal).fetch().await?;
         note_recipient(self.id, response.state);
         Ok(())

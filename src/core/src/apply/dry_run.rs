@@ -19,7 +19,7 @@ use crate::{
         kick::{self, KickAction},
         priority,
         submit::{changed_inputs, depend},
-        workflow::retry_from,
+        workflow::{restarting_edit, retry_from},
     },
     context::{
         authorize,
@@ -77,7 +77,10 @@ impl DryRun {
             | Command::Bury { ids, .. }
             | Command::Priority { ids, .. }
             | Command::Archive { ids } => ids.clone(),
-            Command::Edit { id, .. } | Command::EditNeeds { id, .. } | Command::RetryFrom { id, .. } => vec![*id],
+            Command::Edit { id, .. }
+            | Command::EditNeeds { id, .. }
+            | Command::EditAndRestart { id, .. }
+            | Command::RetryFrom { id, .. } => vec![*id],
             other => panic!("a dry run cannot predict {other:?}"),
         };
         Ok(ids.into_iter().map(|id| self.predict_job(view, command, id)).collect())
@@ -143,7 +146,9 @@ impl DryRun {
         }
 
         match command {
-            Command::Kick { .. } | Command::RetryFrom { .. } => self.record_retry(view, prediction.job),
+            Command::Kick { .. } | Command::RetryFrom { .. } | Command::EditAndRestart { .. } => {
+                self.record_retry(view, prediction.job)
+            }
             Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
                 let key = edit.spec.iter().flatten().find_map(|spec| spec.unique.clone());
                 self.record_key(key, prediction.job);
@@ -174,6 +179,9 @@ fn check(view: RequestView, command: &Command, id: JobId) -> Result<Prediction, 
         }
         Command::RetryFrom { step, .. } => retry_from::check(view, id, step)
             .map(|(target, action, _)| (target, !matches!(action, KickAction::Nothing(_)))),
+        Command::EditAndRestart { edit, step, .. } => {
+            restarting_edit::check(view, id, edit, step).map(|target| (target, true))
+        }
         Command::Bury { .. } => bury::check(view, id).map(|(target, action)| (target, action != HoldAction::Nothing)),
         Command::Priority { priority, .. } => {
             priority::check(view, id, *priority).map(|(target, brief)| (target, brief.changed))

@@ -142,6 +142,13 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Edit { id, edit } => commands::edit::edit(context, *id, edit, NeedsIntent::Inferred),
         Command::EditNeeds { id, edit } => commands::edit::edit(context, *id, edit, NeedsIntent::Restated),
         Command::Signal { id, signal } => commands::workflow::signal::send(context, *id, signal),
+        Command::EditAndRestart { id, edit, restates_needs, step } => {
+            let intent = if *restates_needs { NeedsIntent::Restated } else { NeedsIntent::Inferred };
+            commands::workflow::restarting_edit::edit_and_restart(context, *id, edit, intent, step)
+        }
+        Command::SignalStep { id, op, step, signal } => {
+            commands::workflow::step_signal::send(context, *id, *op, step, signal)
+        }
         Command::SignalByKey { unique, signal, job } => {
             commands::workflow::signal::send_by_key(context, unique, signal, job.as_ref())
         }
@@ -164,6 +171,7 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
             &LimitChange { max: Some(*max), ..LimitChange::default() },
         ),
         Command::EditLimit { name, change } => commands::admin::limit::change_limit(context, name, change),
+        Command::CreateLimit { name, change } => commands::admin::limit::create_limit(context, name, change),
         Command::Fair { queue, fair } => commands::admin::fair::set_fair(context, queue, *fair),
         Command::PauseWorker { id, paused } => commands::evict::pause_worker(context, id, *paused),
         Command::PauseDevices { worker, gpus, paused } => {

@@ -118,7 +118,7 @@ pub fn check_spec(view: RequestView, job: &Job, spec: &Spec) -> Result<(), Refus
 }
 
 /// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
-fn runs_same_work(old: &Spec, new: &Spec) -> bool {
+pub(super) fn runs_same_work(old: &Spec, new: &Spec) -> bool {
     let same = |(old, new): (&OpSpec, &OpSpec)| (&old.kind, &old.payload) == (&new.kind, &new.payload);
     let same_on_failure = old.policy.on_failure.command() == new.policy.on_failure.command();
     old.ops.iter().zip(&new.ops).all(same) && old.environment == new.environment && same_on_failure

@@ -25,6 +25,7 @@ pub mod recall;
 pub mod removal;
 pub mod retention;
 pub mod schedule;
+mod schedule_edit;
 pub mod settle;
 pub mod start_deadline;
 pub mod submit;

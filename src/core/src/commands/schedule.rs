@@ -20,6 +20,7 @@ use raftq_types::{
 use crate::{
     commands::{
         admin::limit,
+        schedule_edit,
         submit::{self, environment},
     },
     context::{ApplyContext, notices},
@@ -46,6 +47,7 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         }
         ScheduleChange::Remove { name }
         | ScheduleChange::Pause { name, .. }
+        | ScheduleChange::Edit { name, .. }
         | ScheduleChange::Run { name }
         | ScheduleChange::Backfill { name, .. } => context.check_schedule(name),
         ScheduleChange::Advance(_) => Ok(()),
@@ -62,6 +64,7 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         | ScheduleChange::PutUnlessDeployed { name, definition, if_absent } => {
             check(context, name, definition, &BTreeSet::new()).and_then(|()| put(context, name, definition, *if_absent))
         }
+        ScheduleChange::Edit { name, edit } => schedule_edit::edit(context, name, edit),
         ScheduleChange::Remove { name } => remove(context, name),
         ScheduleChange::Pause { name, paused } => pause(context, name, *paused),
         ScheduleChange::Advance(to) => {
@@ -98,19 +101,30 @@ pub(super) fn put(
     if old.is_none() {
         context.state.owners.release_schedule(&mut context.state.changes, name);
     }
+    let mut definition = definition.clone();
+    context.apply_token_tenant(&mut definition.spec);
+
+    let old = old.unwrap_or_else(|| new_schedule(context, &definition));
+    let schedule = redefine(context, old, &definition);
+    store_definition(context, name, &definition, schedule);
+    Ok(())
+}
+
+pub(super) fn store_definition(
+    context: &mut ApplyContext,
+    name: &Arc<str>,
+    definition: &Definition,
+    schedule: Schedule,
+) {
     store_spec(context, name, &definition.spec);
     if covers_whole_run(context, name) != definition.whole_run {
         context.state.changes.set(keys::WholeRunOverlap(name.clone()), definition.whole_run.then_some(()));
     }
-
-    let old = old.unwrap_or_else(|| new_schedule(context, definition));
-    let schedule = redefine(context, old, definition);
     store(context, name, schedule);
     emit_event(context, name, ScheduleEvent::Defined);
-    Ok(())
 }
 
-fn redefine(context: &ApplyContext, old: Schedule, definition: &Definition) -> Schedule {
+pub(super) fn redefine(context: &ApplyContext, old: Schedule, definition: &Definition) -> Schedule {
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
     let takes_over =
@@ -203,9 +217,7 @@ fn store_spec(context: &mut ApplyContext, name: &Arc<str>, spec: &Arc<Spec>) {
         context.state.environments.add_use(&mut context.state.changes, digest);
     }
     delete_spec(context, name);
-    let mut spec = spec.clone();
-    context.apply_token_tenant(&mut spec);
-    context.state.changes.put(keys::ScheduleSpec(name.clone()), spec);
+    context.state.changes.put(keys::ScheduleSpec(name.clone()), spec.clone());
 }
 
 fn delete_spec(context: &mut ApplyContext, name: &Arc<str>) {
@@ -251,7 +263,7 @@ fn pause(context: &mut ApplyContext, name: &Arc<str>, paused: bool) -> Result<()
     Ok(())
 }
 
-fn find_schedule(context: &ApplyContext, name: &str) -> Result<Schedule, Refusal> {
+pub(super) fn find_schedule(context: &ApplyContext, name: &str) -> Result<Schedule, Refusal> {
     context.state.schedules.all().get(name).cloned().ok_or_else(|| unknown(name))
 }
 

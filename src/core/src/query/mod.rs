@@ -22,6 +22,7 @@ pub mod queue_position;
 pub mod read_budget;
 mod ready_kinds;
 pub mod resubmitted_list;
+mod retention;
 pub mod revisions;
 pub mod runs;
 mod state_counts;

@@ -27,7 +27,7 @@ use super::{
             value_stream, wait, why,
         },
         monitoring::{activity, events, failures, groups, health, probes, stats},
-        openapi, stream, ui,
+        openapi, parse, stream, ui,
         workers::{self, demand},
     },
     middleware,
@@ -118,8 +118,10 @@ fn operator_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ListLimits, _>(limits::limits)
         .route::<api::ShowLimit, _>(limits::limit)
         .route::<api::SetLimit, _>(limits::set_limit)
+        .route::<api::ParseValues, _>(parse::parse)
         .route::<api::ShowPolicy, _>(policy::policy)
         .route::<api::SetPolicy, _>(policy::set_policy)
+        .route::<api::PreviewPolicy, _>(policy::preview)
         .route::<api::ShowStats, _>(stats::stats)
         .route::<api::ShowHistory, _>(stats::history)
         .route::<api::ShowActivity, _>(activity::activity)
@@ -133,6 +135,7 @@ fn schedule_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ListSchedules, _>(schedules::schedules)
         .route::<api::ShowSchedule, _>(schedules::schedule)
         .route::<api::AddSchedule, _>(schedules::put)
+        .route::<api::EditSchedule, _>(schedules::edit)
         .route::<api::RemoveSchedule, _>(schedules::remove)
         .route::<api::PauseSchedule, _>(schedules::pause)
         .route::<api::ResumeSchedule, _>(schedules::resume)

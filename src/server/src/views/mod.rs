@@ -19,6 +19,7 @@ pub mod plan;
 pub mod queues;
 pub mod read_scope;
 pub mod redaction;
+pub mod retention;
 pub mod stepwise;
 #[cfg(test)]
 pub mod testing;

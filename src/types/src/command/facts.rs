@@ -63,8 +63,12 @@ impl Command {
             Self::Archive { .. } => facts("archive", ChangeJobs, Negligible),
             Self::Autoarchive(_) => facts("archive", OperateAll, Negligible),
             Self::Delete { .. } => facts("delete", ChangeJobs, Negligible),
-            Self::Edit { .. } | Self::EditNeeds { .. } => facts("edit", ChangeJobs, Large),
-            Self::Signal { signal, .. } | Self::SignalByKey { signal, job: None, .. } => {
+            Self::Edit { .. } | Self::EditNeeds { .. } | Self::EditAndRestart { .. } => {
+                facts("edit", ChangeJobs, Large)
+            }
+            Self::Signal { signal, .. }
+            | Self::SignalStep { signal, .. }
+            | Self::SignalByKey { signal, job: None, .. } => {
                 facts("signal", ChangeJobs, payload_class(value_bytes(signal.value.as_ref())))
             }
             Self::SignalByKey { job: Some(_), .. } => facts("signal", ChangeJobs, Large),
@@ -76,7 +80,9 @@ impl Command {
             Self::DeployWithQueues(..) => facts("deploy", AccessAction::Administer, Large),
 
             Self::Pause { queue, .. } | Self::PauseFor { queue, .. } => pause_facts(queue.as_ref()),
-            Self::Limit { .. } | Self::Forget { .. } | Self::EditLimit { .. } => setting(OperateAll),
+            Self::Limit { .. } | Self::Forget { .. } | Self::EditLimit { .. } | Self::CreateLimit { .. } => {
+                setting(OperateAll)
+            }
             Self::ForgetQueue { queue } | Self::Fair { queue, .. } => {
                 setting(Operate).in_queues(slice::from_ref(queue))
             }
@@ -160,6 +166,12 @@ impl ScheduleChange {
             Self::Put { definition, .. } | Self::PutUnlessDeployed { definition, .. } => {
                 schedule(AccessAction::Operate, DiskClass::Large).in_queues(slice::from_ref(&definition.spec.queue))
             }
+            Self::Edit { edit, .. } => match &edit.spec {
+                Some((spec, _)) => {
+                    schedule(AccessAction::Operate, DiskClass::Large).in_queues(slice::from_ref(&spec.queue))
+                }
+                None => schedule(AccessAction::Operate, DiskClass::Negligible),
+            },
             Self::Run { .. } | Self::Backfill { .. } => schedule(AccessAction::Operate, DiskClass::Large),
             Self::Remove { .. } | Self::Pause { .. } => schedule(AccessAction::Operate, DiskClass::Negligible),
             Self::Advance(_) => schedule(AccessAction::AdministerAll, DiskClass::Large),

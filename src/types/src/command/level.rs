@@ -23,6 +23,10 @@ impl Command {
             | Self::As(_, command)
             | Self::Anonymous(command) => command.newest_feature(),
             Self::Schedule(ScheduleChange::Advance(step)) if step.missed.is_some() => Some("recording missed runs"),
+            Self::Schedule(ScheduleChange::Edit { .. }) => Some("editing a schedule"),
+            Self::CreateLimit { .. } => Some("creating a limit only if it is absent"),
+            Self::SignalStep { .. } => Some("signaling a step"),
+            Self::EditAndRestart { .. } => Some("restarting a workflow in an edit"),
             Self::SubmitAgain { jobs, .. } if jobs.iter().flatten().any(|spec| spec.files.is_some()) => Some("files"),
             Self::Submit { jobs, .. } | Self::SubmitAgain { jobs, .. }
                 if jobs.iter().flatten().any(|spec| spec.key.is_some()) =>

@@ -10,6 +10,7 @@ pub mod panic_record;
 pub(crate) mod receipt;
 mod registry;
 pub mod retention;
+mod schedule;
 mod worker;
 pub(crate) mod workflow;
 
@@ -25,7 +26,7 @@ use self::{
     retention::RetentionChange,
     workflow::Signal,
 };
-pub use crate::command::{registry::*, worker::*};
+pub use crate::command::{registry::*, schedule::*, worker::*};
 use crate::{
     access::{AuthMode, Roles, TokenId, TokenPurpose},
     codec::extension::extended_layout,
@@ -35,7 +36,6 @@ use crate::{
     rate::Rate,
     refusal::Refusal,
     resources::DeviceIds,
-    schedule::{Missed, MissedSlots, NextSlot, Overlap, Timing},
     text,
 };
 
@@ -281,6 +281,27 @@ pub enum Command {
         sender: JobId,
         replacements: Vec<MemberReplacement>,
     },
+    /// Like [`Self::EditLimit`], but rejected if the group has a limit. Requires feature level 16, as do the next two
+    /// commands.
+    CreateLimit {
+        name: Arc<str>,
+        change: LimitChange,
+    },
+    /// Ends one wait of a workflow with a signal, or is rejected. Without an op, the step belongs to the current op.
+    SignalStep {
+        id: JobId,
+        op: Option<u32>,
+        step: Arc<str>,
+        signal: Signal,
+    },
+    /// [`Self::Edit`] followed by [`Self::RetryFrom`]. If either would be rejected, nothing changes.
+    EditAndRestart {
+        id: JobId,
+        edit: Box<JobEdit>,
+        /// See [`Self::EditNeeds`].
+        restates_needs: bool,
+        step: Arc<str>,
+    },
 }
 
 /// A member that leaves its batch, and the member that takes its place, if any.
@@ -483,41 +504,6 @@ extended_layout!(PolicyChange {
     [live_jobs_max], archive_after_ms, delete_after_ms, pool_timeout_ms, bury_impossible
 } adds { limit_delay_max_ms });
 
-/// A change to a schedule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScheduleChange {
-    Put {
-        name: Arc<str>,
-        definition: Box<Definition>,
-        /// Rejects the change if a schedule with this name exists.
-        if_absent: bool,
-    },
-    Remove {
-        name: Arc<str>,
-    },
-    Pause {
-        name: Arc<str>,
-        paused: bool,
-    },
-    /// Submits a job of the schedule now.
-    Run {
-        name: Arc<str>,
-    },
-    /// Proposed only by the leader.
-    Advance(ScheduleAdvance),
-    /// Submits the job for a past occurrence. Requires feature level 13.
-    Backfill {
-        name: Arc<str>,
-        slot: DueSlot,
-    },
-    /// Like [`Self::Put`], but rejected if a deploy owns or has removed the name. Requires feature level 13.
-    PutUnlessDeployed {
-        name: Arc<str>,
-        definition: Box<Definition>,
-        if_absent: bool,
-    },
-}
-
 /// Replaces the schedules and limits that an application has declared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Deploy {
@@ -527,45 +513,4 @@ pub struct Deploy {
     /// Whether to remove what the application no longer declares.
     pub prune: bool,
     pub dry_run: bool,
-}
-
-/// The user-supplied definition of a schedule.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Definition {
-    pub timing: Timing,
-    pub missed: Missed,
-    pub overlap: Overlap,
-    /// `None` preserves the current state. A new schedule starts unpaused.
-    pub paused: Option<bool>,
-    pub spec: Arc<Spec>,
-    /// Whether [`Overlap::Skip`] also considers the batches of earlier runs. Requires feature level 14.
-    pub whole_run: bool,
-}
-
-extended_layout!(Definition { timing, missed, overlap, [paused], spec } adds { whole_run });
-
-/// Advances a schedule to its next occurrence.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScheduleAdvance {
-    pub name: Arc<str>,
-    /// The version of the definition from which the leader computed the occurrences.
-    pub version: Index,
-    pub from: NextSlot,
-    pub to: NextSlot,
-    /// The due occurrence, or `None` if the leader is only planning the first occurrence.
-    pub slot: Option<DueSlot>,
-    /// The occurrences before `slot` that have passed without a step. Requires feature level 16.
-    pub missed: Option<Box<MissedSlots>>,
-}
-
-extended_layout!(ScheduleAdvance { name, version, from, to, [slot] } adds { missed });
-
-/// A due occurrence of a schedule. If several have passed, this is the most recent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct DueSlot {
-    pub at: WallMs,
-    /// The human-readable form of `at`, in the schedule's time zone.
-    pub text: Box<str>,
-    /// Whether the schedule's policy considers the occurrence too late to run.
-    pub missed: bool,
 }

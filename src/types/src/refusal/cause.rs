@@ -244,6 +244,20 @@ pub enum StateCause {
     SeveralRuns {
         group: Box<str>,
     },
+    /// The group to create has a limit. Requires feature level 16, as do the next three causes.
+    LimitExists {
+        name: Box<str>,
+    },
+    /// The schedule has changed since its spec was read for an edit.
+    ScheduleChanged {
+        name: Box<str>,
+    },
+    /// The step that a signal names does not wait for that signal.
+    StepNotWaiting {
+        name: Box<str>,
+    },
+    /// The workflow is in no state from which an edit can restart it.
+    NotRestartable,
 }
 
 /// Why a job cannot be claimed by its ID.

@@ -265,6 +265,13 @@ fn describe_state(cause: &StateCause) -> String {
         }
         StateCause::AmbiguousCallback { group, earlier } => ambiguous_callback(group, *earlier),
         StateCause::SeveralRuns { group } => several_runs(group),
+        StateCause::LimitExists { name } => format!("the limit {name} already exists; edit it, or choose another name"),
+        StateCause::ScheduleChanged { name } => format!("the schedule {name} has changed meanwhile; repeat the edit"),
+        StateCause::StepNotWaiting { name } => format!("cannot send the signal: step '{name}' is not waiting for it"),
+        StateCause::NotRestartable => {
+            "cannot restart the workflow: it has not stopped, or is undoing its steps; put a waiting workflow on hold first"
+                .to_owned()
+        }
         StateCause::NoBatch { group } => {
             format!("there is no group '{group}' whose jobs you may change; `raftq group list` lists the groups")
         }

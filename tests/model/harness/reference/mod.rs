@@ -236,8 +236,13 @@ impl Model {
             | Command::ReplaceMembersFromJob { .. } => {
                 unreachable!("properties/ has the tests of batches")
             }
+            Command::CreateLimit { .. } => unreachable!("tests/system/ui has its test"),
             Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),
-            Command::Signal { .. } | Command::SignalByKey { .. } | Command::RetryFrom { .. } => {
+            Command::Signal { .. }
+            | Command::SignalByKey { .. }
+            | Command::SignalStep { .. }
+            | Command::EditAndRestart { .. }
+            | Command::RetryFrom { .. } => {
                 unreachable!("workflows/ has the tests of steps")
             }
             Command::Deploy(_) | Command::DeployWithQueues(..) | Command::Retention { .. } => {

@@ -46,6 +46,7 @@ impl Model {
             ScheduleChange::PutUnlessDeployed { .. } => {
                 unreachable!("src/core/src/testing/tokens/deploys.rs has its tests")
             }
+            ScheduleChange::Edit { .. } => unreachable!("tests/system/ui has the tests of edits"),
             ScheduleChange::Remove { name } => self.remove_schedule(name),
             ScheduleChange::Pause { name, paused } => self.pause_schedule(name, *paused),
             ScheduleChange::Advance(to) => self.advance(to),

@@ -19,7 +19,11 @@ use crate::{
         JobAction, Operation, RequiredSelector, add_counts, apply, apply_individually, count_matching, report,
     },
     output::{format::truncate_to_width, job_text},
-    parse::{field_assignment, removed, selector::SelectorArgs, units::IdRange},
+    parse::{
+        field_assignment, removed,
+        selector::SelectorArgs,
+        units::{self, IdRange},
+    },
     requests::{lookup, resolve_selector},
     spec_args::JobArgs,
 };
@@ -37,6 +41,13 @@ pub struct EditArgs {
     /// Edit the job only if it still has this version from `raftq show --json`
     #[arg(long, value_name = "N")]
     if_version: Option<u64>,
+    /// Also retry each workflow from this step, like `raftq retry --from`. New arguments for a workflow that has
+    /// recorded steps require this or --keep-steps
+    #[arg(long, value_name = "STEP", value_parser = units::parse_name)]
+    from: Option<String>,
+    /// Keep the steps that a workflow has recorded with its old arguments
+    #[arg(long, conflicts_with = "from")]
+    keep_steps: bool,
     #[command(flatten)]
     select: RequiredSelector,
     #[command(flatten)]
@@ -65,6 +76,8 @@ impl EditArgs {
             };
             return Err(CliError::usage(format!("cannot edit jobs: no change is specified; {hint}")));
         }
+        fields.extend(self.from.map(|step| ("from_step".to_owned(), step.into())));
+        fields.extend(self.keep_steps.then(|| ("keep_steps".to_owned(), true.into())));
         if let Some(version) = self.if_version {
             fields.entry("version").or_insert(version.into());
         }
@@ -87,9 +100,6 @@ pub async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     }
 
     Box::pin(warn_if_long_in_pool(context, &target.selection, &patch)).await;
-    if patch.contains_key("args") || patch.contains_key("body") {
-        Box::pin(warn_if_steps_keep_arguments(context, &target.selection)).await;
-    }
 
     let change = describe_patch(&patch);
     let row_patch = RowPatch { fields: patch.clone(), requests, assigned };
@@ -179,19 +189,6 @@ async fn warn_if_long_in_pool(
     let mut queues = jobs.iter().filter(|job| is_command(&job.kind)).map(|job| new_queue.unwrap_or(&job.queue));
     context.output.note(&queues.find_map(|queue| long_commands::warning(&queue.into(), &pool, members))?);
     Some(())
-}
-
-/// Warns that new arguments do not reach the steps that a workflow has recorded. Ignores read errors.
-async fn warn_if_steps_keep_arguments(context: &CliContext, selection: &SelectorArgs) {
-    let live = selection.with_statuses(&JobStatus::LIVE);
-    let jobs = resolve_selector::read_jobs(context, &live, &[Field::Id, Field::StepCount]).await.unwrap_or_default();
-    if let Some(job) = jobs.iter().find(|job| job.step_count > 0) {
-        let id = job.id;
-        context.output.note(&format!(
-            "job {id} has recorded steps, which keep their results, and whose children keep their old arguments; to \
-             repeat a step with the new arguments, use `raftq retry {id} --from STEP`"
-        ));
-    }
 }
 
 /// Asks the cluster about each job's own patch.

@@ -83,11 +83,13 @@ pub async fn limit(context: &CliContext, verb: LimitVerb) -> CliResult {
     let (name, change) = match verb {
         LimitVerb::List => return list(context).await,
         LimitVerb::Show { name } => (name, EditLimitRequest::default()),
-        LimitVerb::Delete { name } => (name, EditLimitRequest { max: Some(None), rate: Some(None), delay_ms: None }),
+        LimitVerb::Delete { name } => {
+            (name, EditLimitRequest { max: Some(None), rate: Some(None), ..Default::default() })
+        }
         LimitVerb::Set(LimitSetArgs { name, max, rate, delay }) => {
             let rate = rate.map(|RateArg(rate)| rate.map(|rate| rate.to_string()));
             let delay_ms = delay.map(|delay| u64::try_from(delay.as_millis()).unwrap_or(u64::MAX));
-            (name, EditLimitRequest { max: max.map(Some), rate, delay_ms })
+            (name, EditLimitRequest { max: max.map(Some), rate, delay_ms, if_absent: false })
         }
     };
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 use clap::ValueEnum;
 use raftq_api::{
     PolicyRequest, PolicyResponse, PolicyView,
-    endpoints::{SetPolicy, ShowPolicy},
+    endpoints::{PreviewPolicy, SetPolicy, ShowPolicy},
 };
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{details::Details, humanize},
+    output::{confirm, details::Details, humanize},
     parse::units,
     requests::decoded::Decoded,
     spec_args::OnFailureArg,
@@ -20,7 +20,7 @@ use crate::{
 #[derive(Debug, clap::Args)]
 pub struct PolicyArgs {
     /// Maximum number of unfinished jobs. The cluster rejects submissions beyond this limit [default: 1000000]
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", value_parser = raftq_types::units::parse_count)]
     live_jobs_max: Option<u64>,
     /// Archive jobs this long after they finish, or `never` [default: 7d]
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_never)]
@@ -38,6 +38,9 @@ pub struct PolicyArgs {
     /// Longest time for which a worker can delay a limit group [default: 1d]
     #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     limit_delay_max: Option<Duration>,
+    /// Do not ask before a change that deletes jobs
+    #[arg(long, short)]
+    yes: bool,
 }
 
 impl PolicyArgs {
@@ -60,11 +63,7 @@ impl PolicyArgs {
 struct OptionalDuration(Option<Duration>);
 
 fn parse_duration_or_never(text: &str) -> Result<OptionalDuration, String> {
-    if text == "never" {
-        Ok(OptionalDuration(None))
-    } else {
-        units::parse_retention(text).map(|time| OptionalDuration(Some(time)))
-    }
+    units::parse_retention(text).map(OptionalDuration)
 }
 
 pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
@@ -75,7 +74,12 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
         )));
     }
 
+    let may_prompt = !args.yes && confirm::is_interactive();
     let change = args.into_request();
+    if may_prompt && !confirm_deletions(context, &change).await? {
+        return Ok(ExitKind::Failed);
+    }
+
     let Decoded { mut raw, typed: PolicyResponse { policy, notice } } = if change == PolicyRequest::default() {
         context.request(ShowPolicy).send_as().await?
     } else {
@@ -98,6 +102,21 @@ pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
         context.output.document(&raw)?;
     }
     Ok(ExitKind::Ok)
+}
+
+async fn confirm_deletions(context: &CliContext, change: &PolicyRequest) -> Result<bool, CliError> {
+    if change.archive_after_ms.flatten().or(change.delete_after_ms.flatten()).is_none() {
+        return Ok(true);
+    }
+    match context.request(PreviewPolicy).body(change).send().await {
+        Ok(preview) if preview.would_delete == 0 => Ok(true),
+        Ok(preview) => confirm::confirm_jobs(context, "change the policy, and delete", preview.would_delete),
+        // A node of the previous release has no preview, and the change itself reports any other rejection.
+        Err(failure) if failure.rejection().is_some() => {
+            confirm::confirm_prompt(context, "cannot count the jobs that this deletes; change the policy anyway")
+        }
+        Err(failure) => Err(failure),
+    }
 }
 
 fn describe(policy: &PolicyView) -> Details {

@@ -1,12 +1,16 @@
 //! `raftq queue set`: changes a queue's fairness and retention.
 
-use raftq_api::{DeleteAfter, PauseRequest, PauseResponse, endpoints::SetQueue};
+use raftq_api::{
+    DeleteAfter, JobStatus, PauseRequest, PauseResponse,
+    endpoints::{SetQueue, ShowPolicy},
+};
 
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::queue_table::describe_retention,
-    parse::units,
+    job_changes::{JobAction, Operation, RequiredSelector, count_matching},
+    output::{confirm, queue_table::describe_retention},
+    parse::{selector::SelectorArgs, units},
     requests::{
         decoded::Decoded,
         lookup::{self, NameKind},
@@ -34,6 +38,9 @@ pub struct QueueSetArgs {
     /// Finish the oldest failed jobs beyond this number, or `unlimited`
     #[arg(long, group = "settings", value_name = "N", value_parser = parse_count)]
     failed_jobs_max: Option<Setting<u64>>,
+    /// Do not ask before a change that deletes jobs
+    #[arg(long, short)]
+    yes: bool,
 }
 
 /// A new value, or `None` to remove the setting.
@@ -42,6 +49,11 @@ struct Setting<T>(Option<T>);
 
 pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
     lookup::warn_of_similar(context, NameKind::Queue, &args.queue).await;
+    if let Some(Setting(deletion)) = args.delete_after.filter(|_| !args.yes && confirm::is_interactive())
+        && !Box::pin(confirm_deletions(context, &args.queue, deletion)).await?
+    {
+        return Ok(ExitKind::Failed);
+    }
 
     let request = PauseRequest {
         fair: (args.fair || args.no_fair).then_some(args.fair),
@@ -74,6 +86,27 @@ pub async fn set(context: &CliContext, args: QueueSetArgs) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
+/// Without a `deletion`, the cluster's policy applies to the queue again.
+async fn confirm_deletions(context: &CliContext, queue: &str, deletion: Option<DeleteAfter>) -> Result<bool, CliError> {
+    let age_ms = match deletion {
+        Some(DeleteAfter::Ms(age_ms)) => Some(age_ms),
+        Some(DeleteAfter::Never) => None,
+        None => context.request(ShowPolicy).send().await?.delete_after_ms,
+    };
+    let Some(cutoff) = age_ms.and_then(|age_ms| context.output.render_context().now.checked_sub(age_ms)) else {
+        return Ok(true);
+    };
+
+    let selection = SelectorArgs { queue: Some(queue.to_owned()), archived: true, ..SelectorArgs::default() };
+    let selection = selection.with_statuses(&JobStatus::FINAL).and_filter([format!("ended_at < {cutoff}")]);
+    let target = RequiredSelector { selection, dry_run: true, yes: true };
+    let action = JobAction::new(Operation::Delete, "delete", "delete --state canceled");
+    match count_matching(context, &target, &action).await?.matched {
+        0 => Ok(true),
+        jobs => confirm::confirm_jobs(context, "change the retention, and delete", jobs),
+    }
+}
+
 fn parse_delete_after(text: &str) -> Result<Setting<DeleteAfter>, String> {
     if text == "default" {
         return Ok(Setting(None));
@@ -82,10 +115,8 @@ fn parse_delete_after(text: &str) -> Result<Setting<DeleteAfter>, String> {
 }
 
 fn parse_age(text: &str) -> Result<Setting<u64>, String> {
-    if text == "never" {
-        return Ok(Setting(None));
-    }
-    units::parse_retention(text).map(|age| Setting(Some(u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
+    let age = units::parse_retention(text)?;
+    Ok(Setting(age.map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX))))
 }
 
 fn parse_count(text: &str) -> Result<Setting<u64>, String> {

@@ -17,7 +17,7 @@ use raftq_types::{
     job::{JobShape, Spec},
     limits,
     rate::{Rate, RateWindow},
-    refusal::{Constraint, FieldCause, Refusal},
+    refusal::{Constraint, FieldCause, Refusal, StateCause},
 };
 
 use crate::{
@@ -36,6 +36,13 @@ pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
     }
     apply_change(context, name, change);
     CommandResponse::Done
+}
+
+pub fn create_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
+    if context.state.limits.get(name).is_some_and(LimitGroup::is_defined) {
+        return CommandResponse::Refused(StateCause::LimitExists { name: (&**name).into() }.into());
+    }
+    change_limit(context, name, change)
 }
 
 /// Applies a change that has been checked. A change that would leave the group without a limit is a removal.

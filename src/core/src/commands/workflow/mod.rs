@@ -16,9 +16,11 @@ pub mod orphans;
 pub mod receipt;
 pub mod record;
 pub mod reopen;
+pub mod restarting_edit;
 pub mod retry_from;
 mod run_report;
 pub mod signal;
+pub mod step_signal;
 pub mod suspend;
 
 use raftq_types::{

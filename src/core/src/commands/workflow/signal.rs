@@ -153,7 +153,7 @@ fn send_to_job(
     Ok(describe(&context.state.live[&target.id()]))
 }
 
-fn is_duplicate(context: &ApplyContext, job: &Job, signal: &Signal) -> bool {
+pub(super) fn is_duplicate(context: &ApplyContext, job: &Job, signal: &Signal) -> bool {
     let Some(key) = &signal.key else { return false };
     let Some(mailbox) = job.mailbox() else { return signal_queues::has_key(context, job.id, key) };
 
@@ -203,6 +203,6 @@ fn spec_for_successor(context: &ApplyContext, spec: &Arc<Spec>) -> Option<Arc<Sp
     Some(spec)
 }
 
-fn describe(job: &Job) -> Delivery {
+pub(super) fn describe(job: &Job) -> Delivery {
     Delivery { job: brief(job, true), created: false, state: job.state(), stream_position: job.stream_position() }
 }

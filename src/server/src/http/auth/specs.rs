@@ -14,10 +14,13 @@ pub fn for_each(command: &mut Command, visit: &mut dyn FnMut(&mut Arc<Spec>)) {
         Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
             jobs.iter_mut().flatten().for_each(visit);
         }
-        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => edit.spec.iter_mut().flatten().for_each(visit),
+        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } | Command::EditAndRestart { edit, .. } => {
+            edit.spec.iter_mut().flatten().for_each(visit)
+        }
         Command::Schedule(
             ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
         ) => visit(&mut definition.spec),
+        Command::Schedule(ScheduleChange::Edit { edit, .. }) => edit.spec.iter_mut().for_each(|(spec, _)| visit(spec)),
         Command::Deploy(deploy) | Command::DeployWithQueues(deploy, _) => {
             deploy.schedules.values_mut().for_each(|definition| visit(&mut definition.spec));
         }

@@ -4,6 +4,7 @@ pub mod admin;
 pub mod jobs;
 pub mod monitoring;
 pub mod openapi;
+pub mod parse;
 pub mod stream;
 pub mod ui;
 pub mod workers;

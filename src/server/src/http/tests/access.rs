@@ -83,6 +83,7 @@ const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("DELETE", "/v1/queues/{queue}", "operate"),
     ("PUT", "/v1/limits/{name}", "operate"),
     ("PUT", "/v1/schedules/{name}", "operate"),
+    ("PATCH", "/v1/schedules/{name}", "operate"),
     ("DELETE", "/v1/schedules/{name}", "operate"),
     ("POST", "/v1/schedules/{name}/pause", "operate"),
     ("POST", "/v1/schedules/{name}/resume", "operate"),
@@ -95,6 +96,7 @@ const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("PUT", "/v1/drain", "admin"),
     ("PUT", "/v1/pool", "admin"),
     ("PUT", "/v1/policy", "admin"),
+    ("POST", "/v1/policy/preview", "admin"),
     ("PUT", "/v1/auth", "admin"),
     ("GET", "/v1/tokens", "admin"),
     ("POST", "/v1/tokens", "admin"),
@@ -118,7 +120,7 @@ const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("GET", "/v1/test/idle", "admin"),
 ];
 /// Routes that accept any valid token.
-const ANY_TOKEN: &[(&str, &str)] = &[("GET", "/v1/cluster"), ("GET", "/v1/auth")];
+const ANY_TOKEN: &[(&str, &str)] = &[("GET", "/v1/cluster"), ("GET", "/v1/auth"), ("GET", "/v1/parse")];
 /// Routes that expose no data or are needed to log in.
 const OPEN: &[(&str, &str)] = &[
     ("GET", "/"),

@@ -126,7 +126,17 @@ fn pinned_level_problem(status: &RaftStatus) -> Option<String> {
     Some(format!(" Feature level {level} is available, but the level is pinned by {nodes}."))
 }
 
+/// The texts name the node, because a follower relays the leader's report.
 fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
+    let mut problems = local_cluster_problems(status);
+    for problem in &mut problems {
+        let text = problem.text.replace("this node", &format!("node {}", status.id));
+        problem.text = text.replace("This node", &format!("Node {}", status.id));
+    }
+    problems
+}
+
+fn local_cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     let explained = cluster::leadership_problem(status);
     if status.leader.is_none() {
         return vec![no_leader_problem(status, explained)];
@@ -156,7 +166,7 @@ fn no_leader_problem(status: &RaftStatus, cause: Option<String>) -> HealthProble
     }
 
     let text = format!(
-        "The cluster has no leader that node {} can reach, so this node cannot accept or start jobs: {cause}.",
+        "The cluster has no leader that node {} can reach, so it cannot accept or start jobs: {cause}.",
         status.id
     );
     HealthProblemView::critical("no_leader", text)

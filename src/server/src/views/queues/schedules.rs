@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use raftq_api::{ScheduleView, Spec, hidden, hide_values, long_commands};
+use raftq_api::{Patch, ScheduleView, Spec, hidden, hide_values, long_commands};
 use raftq_core::rows::{RowReader, TypedRows, keys};
 use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
-    ids::WallMs,
+    ids::{Index, WallMs},
     job,
     refusal::Refusal,
     schedule::{NextSlot, Schedule, Timing},
@@ -15,7 +15,7 @@ use raftq_types::{
 use crate::{
     history::History,
     views::{
-        jobs::read::{AtIndex, WithRows, query_and_pin},
+        jobs::read::{AtIndex, WithRows, inherited_digest, query_and_pin},
         read_scope::ReadScope,
         redaction::Redaction,
     },
@@ -87,6 +87,13 @@ impl ScheduleWithRows {
             shown = with_omitted_fields(&*self.rows, &spec, shown);
         }
         Some(shown)
+    }
+
+    /// Returns the spec with the patch applied, and the version of the schedule that it is based on.
+    pub fn patched_spec(&self, patch: &Patch) -> Result<(Arc<job::Spec>, Index), Refusal> {
+        let old = self.rows.read(keys::ScheduleSpec(Arc::clone(&self.name))).expect("a schedule has a spec");
+        let new = patch.over(&old, inherited_digest(&*self.rows, &old)).map_err(|refusal| refusal.within("spec"))?;
+        Ok((Arc::new(new), self.schedule.version))
     }
 
     /// Describes the schedule with its upcoming runs.

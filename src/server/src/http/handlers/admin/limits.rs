@@ -64,7 +64,7 @@ pub async fn set_limit(
     let max = request.max;
     let command = request.into_command(name.as_str().into())?;
     let change = match &command {
-        Command::EditLimit { change, .. } => *change,
+        Command::EditLimit { change, .. } | Command::CreateLimit { change, .. } => *change,
         _ => LimitChange { max, ..LimitChange::default() },
     };
     call.check_level(&command)?;

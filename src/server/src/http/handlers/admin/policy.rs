@@ -1,9 +1,10 @@
 //! The cluster's policy: /v1/policy
 
-use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView};
+use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView, endpoints::PolicyPreview};
 use raftq_raft::Consistency;
 use raftq_types::{
     command::Command,
+    ids::WallMs,
     limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
 };
 
@@ -16,7 +17,7 @@ use crate::{
             response::{JsonResponse, JsonResult},
         },
     },
-    views::jobs::read::query_state,
+    views::{jobs::read::query_state, retention::count_deletable},
 };
 
 const ARCHIVE_AGE_LOWERED: Notice = Notice {
@@ -68,6 +69,20 @@ pub async fn set_policy(WithBody(call, mut request): WithBody<PolicyRequest>) ->
 
     let response = PolicyResponse { policy, notice };
     Ok(JsonResponse::json(&response).at_index(result.index))
+}
+
+pub async fn preview(WithBody(call, request): WithBody<PolicyRequest>) -> JsonResult<PolicyPreview> {
+    let view = call.view().await?;
+    let current = query_state(&view, PolicyView::new);
+    let delete_ms = request.delete_after_ms.unwrap_or(current.value.delete_after_ms);
+    let archive_ms = request.archive_after_ms.unwrap_or(current.value.archive_after_ms);
+    let cap_ms = request.delete_after_ms.flatten().filter(|delete_ms| delays_deletion(archive_ms, *delete_ms));
+    let archive_after_ms = cap_ms.or(archive_ms);
+
+    let now = WallMs(call.http.node.clock().wall_ms());
+    let count = call.run_reader(view, move |view| Ok(count_deletable(view, now, archive_after_ms, delete_ms)));
+    let response = PolicyPreview { archive_after_ms, would_delete: count.await? };
+    Ok(JsonResponse::json(&response).at_index(current.index))
 }
 
 /// Only archived jobs are deleted, so a request that sets the delete age must also cap the archive age.

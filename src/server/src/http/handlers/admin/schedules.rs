@@ -1,10 +1,10 @@
-//! Schedules: GET /v1/schedules, GET, PUT and DELETE /v1/schedules/{name}, POST .../pause, resume, run
+//! Schedules: GET /v1/schedules, GET, PUT, PATCH and DELETE /v1/schedules/{name}, POST .../pause, resume, run
 
 use std::sync::Arc;
 
 use raftq_api::{
-    Nothing, RunAnswer, ScheduleDefinition, ScheduleListResponse, ScheduleRemovedResponse, ScheduleRequest,
-    ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
+    Nothing, RunAnswer, ScheduleDefinition, ScheduleEditRequest, ScheduleListResponse, ScheduleRemovedResponse,
+    ScheduleRequest, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -57,14 +57,18 @@ pub async fn schedule(
     reply(&call, &view, &name, params.whole)
 }
 
-fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> JsonResult<ScheduleView> {
+fn find_visible(call: &ApiRequest, view: &StateView, name: &str) -> Result<ScheduleWithRows, Refusal> {
     let found = ScheduleWithRows::find(view, name)?;
     match call.principal.read_scope_if_enforced().filter(|scope| !found.is_in_scope(scope)) {
-        Some(scope) if scope.is_enforced() => return Err(Refusal::NoSchedule { name: name.into() }.into()),
+        Some(scope) if scope.is_enforced() => return Err(Refusal::NoSchedule { name: name.into() }),
         Some(_) => call.http.observe(&call.context, &call.principal, "queue"),
         None => {}
     }
+    Ok(found)
+}
 
+fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> JsonResult<ScheduleView> {
+    let found = find_visible(call, view, name)?;
     let mut schedule = found.describe(&call.http.history);
     if let Some(queue) = found.long_command_queue() {
         let pool = view.with_state(|reading| reading.state().pool().clone());
@@ -95,15 +99,36 @@ pub async fn put(
     propose_change(&call, change, &name).await
 }
 
+pub async fn edit(
+    NamePath(name): NamePath,
+    WithBody(call, request): WithBody<ScheduleEditRequest>,
+) -> JsonResult<ScheduleView> {
+    let (mut edit, patch) = request.into_parts()?;
+    edit.timing.as_mut().map_or(Ok(()), check_timing)?;
+    call.leader_only().await?;
+
+    if let Some(patch) = patch {
+        let view = call.command_view(Consistency::Linearizable, 0, call.context.deadline).await?;
+        let found = find_visible(&call, &view, &name)?;
+        edit.spec = Some(run_blocking(move || Ok(found.patched_spec(&patch)?)).await?);
+    }
+    propose_change(&call, ScheduleChange::Edit { name: name.as_str().into(), edit: Box::new(edit) }, &name).await
+}
+
 /// Converts a request, and checks its timing against the calendar.
 pub(super) fn check_definition(name: &str, request: ScheduleRequest) -> Result<ScheduleDefinition, Refusal> {
     raftq_api::check_path_name("name", name)?;
     let mut checked = request.into_queue()?;
-    if let Timing::Cron { expression, .. } = &mut checked.definition.timing {
+    check_timing(&mut checked.definition.timing)?;
+    Ok(checked)
+}
+
+/// Also converts the timing to its stored form.
+fn check_timing(timing: &mut Timing) -> Result<(), Refusal> {
+    if let Timing::Cron { expression, .. } = timing {
         *expression = definition::to_stored_form(expression)?.into();
     }
-    Calendar::from_timing(&checked.definition.timing, WallMs(0))?;
-    Ok(checked)
+    Calendar::from_timing(timing, WallMs(0)).map(drop)
 }
 
 /// Stores the environment of the definition, or else copies it into the spec.
@@ -135,7 +160,9 @@ async fn set_paused(name: &str, call: ApiRequest, paused: bool) -> JsonResult<Sc
 }
 
 async fn propose_change(call: &ApiRequest, change: ScheduleChange, name: &str) -> JsonResult<ScheduleView> {
-    let committed = call.propose(Command::Schedule(change)).await?;
+    let command = Command::Schedule(change);
+    call.check_level(&command)?;
+    let committed = call.propose(command).await?;
     let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
     reply(call, &view, name, false)
 }

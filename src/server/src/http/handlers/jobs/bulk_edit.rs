@@ -113,7 +113,12 @@ async fn next_commands(
         while bytes < PROPOSED_BYTES_MAX
             && let Some(next) = remaining.pop_front()
         {
-            let (id, edit) = build_if_selected(&view, &selection, next.id, &patch);
+            let Some((id, edit)) = build_if_selected(&view, &selection, next.id, &patch) else {
+                // If an earlier attempt of the request edited this job, the idempotency key returns that result.
+                let edit = Box::new(JobEdit { spec: Ok(None), read_at: None });
+                commands.push((next, Command::Edit { id: next.id, edit }));
+                continue;
+            };
             bytes += edit.spec.iter().flatten().map(|spec| spec.bytes()).sum::<usize>();
             commands.push((next, edit_command(id, edit, &patch)));
         }
@@ -125,18 +130,14 @@ async fn next_commands(
     Ok(commands)
 }
 
-/// Returns the job to edit, and its edit.
-fn build_if_selected(view: &StateView, selection: &Selection, id: JobId, patch: &Patch) -> (JobId, JobEdit) {
+/// Returns the job to edit, and its edit, unless the job no longer matches.
+fn build_if_selected(view: &StateView, selection: &Selection, id: JobId, patch: &Patch) -> Option<(JobId, JobEdit)> {
     let selector = &selection.selector;
     let id = if selection.is_unconditional() { editable_job(view, selector.scope.as_ref(), id) } else { id };
 
     let mut found = read::read_job(view, id, &selector.with_filter_fields(&[]));
-    if found.value.as_mut().is_some_and(|parts| selector.matches(&*found.rows, parts)) {
-        return (id, build_edit(&found, id, patch));
-    }
-
-    // If an earlier attempt of the request edited this job, the idempotency key returns that result.
-    (id, JobEdit { spec: Ok(None), read_at: None })
+    let matches = found.value.as_mut().is_some_and(|parts| selector.matches(&*found.rows, parts));
+    matches.then(|| (id, build_edit(&found, id, patch)))
 }
 
 async fn propose(
@@ -153,6 +154,7 @@ pub async fn propose_for_position(
     position: usize,
     command: Command,
 ) -> Result<(u64, Result<JobBrief, Refusal>), ApiError> {
+    call.check_level(&command)?;
     let key = call.context.key_for_part(position as u64 + 1, &call.body);
     let committed = call.propose_until(key, command, call.context.deadline).await?;
     let result = match committed.answer {

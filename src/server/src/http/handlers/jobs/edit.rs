@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use raftq_api::{JobAnswer, JobParts, Patch};
+use raftq_api::{JobAnswer, JobParts, Patch, RestartChoice};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     command::{Command, JobEdit},
     ids::{Index, JobId},
-    job::Job,
+    job::{Job, Spec},
     refusal::Refusal,
+    workflow::Workflow,
 };
 
 use super::actions::propose_for_job;
@@ -26,6 +27,9 @@ use crate::{
         read_scope::ReadScope,
     },
 };
+
+const RESTART_REQUIRED: &str = "the workflow has run steps with its old arguments; restart it with --from STEP, or keep \
+                                those steps with --keep-steps (in the API, from_step or keep_steps)";
 
 /// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges
 /// again, so that concurrent edits do not overwrite each other. If the body has a `version`, the edit is rejected
@@ -46,6 +50,7 @@ pub async fn edit(JobPath(requested): JobPath, call: ApiRequest) -> JsonResult<J
             Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
             None => edit,
         };
+        call.check_level(&command)?;
         match propose_for_job(&call, command).await {
             Err(ApiError::Rejected(Refusal::Changed { .. })) => {}
             outcome => return outcome,
@@ -69,10 +74,13 @@ pub(super) fn editable_job(view: &StateView, scope: Option<&ReadScope>, id: JobI
 }
 
 pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch) -> Command {
-    if patch.names_needs() {
-        Command::EditNeeds { id, edit: Box::new(edit) }
-    } else {
-        Command::Edit { id, edit: Box::new(edit) }
+    let edit = Box::new(edit);
+    match &patch.restart {
+        Some(RestartChoice::FromStep(step)) => {
+            Command::EditAndRestart { id, edit, restates_needs: patch.names_needs(), step: Arc::clone(step) }
+        }
+        _ if patch.names_needs() => Command::EditNeeds { id, edit },
+        _ => Command::Edit { id, edit },
     }
 }
 
@@ -86,9 +94,24 @@ pub(super) fn build_edit(result: &WithRows<Option<JobParts>>, id: JobId, patch: 
         // A patch that changes nothing is not an edit, unless it sets resource requests that failures have raised.
         Some((old, _)) => patch
             .over(&old, read::inherited_digest(&*result.rows, &old))
+            .and_then(|new| match &result.value {
+                Some(parts) if patch.restart.is_none() && mixes_arguments(&parts.job, &old, &new) => {
+                    Err(Refusal::invalid("from_step", RESTART_REQUIRED))
+                }
+                _ => Ok(new),
+            })
             .map(|new| Some(new).filter(|new| *new != *old || lowers_needs).map(Arc::new)),
         None => Ok(None),
     };
     // Version 0: the job doesn't exist here yet, so nothing was read.
     JobEdit { spec, read_at: Some(result.value.as_ref().map_or(Index(0), |parts| parts.job.version)) }
+}
+
+/// Returns whether a workflow would continue with other arguments than its recorded steps have had. The state machine
+/// has a more useful error for a job that cannot be edited at all.
+fn mixes_arguments(job: &Job, old: &Spec, new: &Spec) -> bool {
+    let op = job.current();
+    let is_editable = !job.status().is_final() && job.lease().is_none();
+    let has_steps = job.workflow().is_some_and(Workflow::has_steps);
+    is_editable && has_steps && new.ops.get(op).is_some_and(|new| new.payload != old.ops[op].payload)
 }

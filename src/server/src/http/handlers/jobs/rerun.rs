@@ -224,7 +224,7 @@ fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody
     let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, retain));
     if let Some(set) = &request.set {
         let inherited = read::inherited_digest(&*read::query_and_pin(view, |_| ()).rows, &copy);
-        copy = Spec { origin: copy.origin, ..Patch::read_set(set)?.over(&copy, inherited)? };
+        copy = Spec { origin: copy.origin, ..Patch::read_set(set)?.only_for_spec("set")?.over(&copy, inherited)? };
     }
     if let Some(first) = copy.ops.first_mut().filter(|_| !request.depends.is_empty()) {
         first.depends = request.depends.into_iter().map(Into::into).collect();

@@ -58,7 +58,7 @@ pub async fn summary(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<Workf
 }
 
 pub async fn signal(JobPath(id): JobPath, WithBody(call, request): WithBody<SignalRequest>) -> JsonResult<JobAnswer> {
-    let command = Command::Signal { id, signal: request.into_queue()? };
+    let command = request.into_command(id)?;
     call.leader_only().await?;
     call.check_level(&command)?;
 

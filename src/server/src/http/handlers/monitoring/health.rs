@@ -119,6 +119,6 @@ async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthPr
         Ok(Ok(response)) if response.status() == StatusCode::UNAUTHORIZED => {
             Ok(reachability_unknown(leader, "requires a token; pass a token, or use the leader's admin socket"))
         }
-        _ => Ok(reachability_unknown(leader, "does not respond to this node")),
+        _ => Ok(reachability_unknown(leader, &format!("does not respond to node {}", call.http.node.status().id))),
     }
 }
