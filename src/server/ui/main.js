@@ -21,7 +21,8 @@ import { currentRoute, href } from "./shared/routes.js";
 import { schedulePage } from "./schedules/schedule-page.js";
 import { schedulesView } from "./schedules/schedules-view.js";
 import { SearchBox } from "./shell/search-box.js";
-import { isLocked, refreshSession, showLogin } from "./shell/session.js";
+import { ignoreDoubleClicks } from "./shell/double-click.js";
+import { finishPendingLogout, isLocked, refreshSession, showLogin } from "./shell/session.js";
 import { installThemeSwitch } from "./shell/theme.js";
 import { workersView } from "./workers/workers-view.js";
 
@@ -198,6 +199,8 @@ addEventListener("permissions", () => {
 });
 addEventListener("visibilitychange", () => document.hidden || refresh());
 
+await finishPendingLogout();
+ignoreDoubleClicks();
 installThemeSwitch(elementById("theme"));
 navigate();
 health();

@@ -4,7 +4,9 @@ declare module "*/api.js" {
   export class NoAnswer extends Error {}
   export class Refusal extends Error {
     code?: string;
+    details?: { field?: string };
   }
+  export function errorText(error: { code: string; message: string }): string;
   export const OWN_ZONE: string;
   export function ask<T = unknown>(
     path: string,
@@ -22,13 +24,17 @@ declare module "*/api.js" {
 }
 
 declare module "*/dom.js" {
-  interface Field {
+  export interface Field {
     name?: string;
     label: string;
     value?: string | number;
     hint?: string;
     type?: string;
     choices?: Record<string, string>;
+    /** The field's name in the API's errors, if it is not `name`. */
+    apiName?: string;
+    explain?: (values: Record<string, string>) => Content | Promise<Content>;
+    isShown?: (values: Record<string, string>) => boolean;
   }
   interface DialogOptions {
     destroys?: boolean;

@@ -7,7 +7,7 @@ import pathlib
 import time
 from collections.abc import Callable
 
-from browser import FIND, Browser
+from browser import ELEMENT_KEY, FIND, Browser
 from polling import until
 
 # Runs in every document before the UI's own code.
@@ -48,6 +48,18 @@ const option = [...(select?.options ?? [])].find(({ text }) => text === argument
 if (!option) return false;
 select.value = option.value;
 return select.dispatchEvent(new Event("change"));
+"""
+
+DIALOG_FIELD = """
+const labels = [...document.querySelectorAll("dialog label")].filter((label) => label.checkVisibility());
+const field = labels.find((label) => label.textContent.startsWith(arguments[0]))?.firstElementChild;
+"""
+
+CHOOSE_IN_DIALOG = """
+const option = [...(field?.options ?? [])].find(({ text }) => text === arguments[1]);
+if (!option) return false;
+field.value = option.value;
+return field.dispatchEvent(new Event("input", { bubbles: true }));
 """
 
 AXE_VIOLATIONS = """
@@ -146,8 +158,12 @@ class Page:
 
     def fill_dialog(self, label: str, keys: str) -> None:
         self.see("dialog label", label)
-        position = next(n for n, text in enumerate(self.browser.texts("dialog label"), 1) if text.startswith(label))
-        self.fill(f"dialog label:nth-of-type({position}) > *", keys)
+        element = self.browser.run(f"{DIALOG_FIELD} return field", label)[ELEMENT_KEY]
+        self.browser.call("POST", f"/element/{element}/clear", {})
+        self.browser.send_keys(element, keys)
+
+    def choose_in_dialog(self, label: str, option: str) -> None:
+        self.expect(lambda: self.browser.run(DIALOG_FIELD + CHOOSE_IN_DIALOG, label, option))
 
     def search(self, text: str) -> None:
         self.fill("#words", f"{text}\n")

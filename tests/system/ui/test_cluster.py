@@ -19,7 +19,7 @@ def test_change_settings_shows_new_values(page: Page, node: Node) -> None:
 
     page.click(".policy [data-key=delete_after_ms] button")
     page.fill("dialog input", "30 days\n")
-    page.see(".policy li", "Delete archived jobs after", "30 d")
+    page.see(".policy li", "Delete finished jobs after", "30 d")
     assert node.get("policy")["delete_after_ms"] == 30 * 86_400_000
 
     page.click("button", "Stop accepting jobs")
@@ -118,3 +118,14 @@ def test_run_command_on_terminal_erases_progress_line(cluster: Cluster, node: No
     lines = screen(terminal([str(cluster.program), "--server", node.address, "--timeout", "90s", "cancel", "999999"], 200, 30))
     assert lines[0].startswith("raftq: "), lines
     assert "999999" in lines[0], lines
+
+
+def test_show_cut_off_node_does_not_deny_the_leader(page: Page, node: Node) -> None:
+    page.open("cluster")
+    problem = {"code": "no_leader", "level": "critical", "node": 1, "text": "Node 1 is cut off from the leader."}
+    page.stub("/v1/health", {**node.get("health"), "problems": [problem]})
+    page.stub("/v1/cluster", {**node.get("cluster"), "leader": None, "role": "follower"})
+
+    page.see(".vacancy", "Node 1 is cut off", "The other members have a leader")
+    page.see(".cluster-summary", "Unreachable", "from node 1")
+    assert "no leader" not in page.see("main").lower()

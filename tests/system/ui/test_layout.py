@@ -107,3 +107,22 @@ def test_switch_theme_overrides_system_and_persists(page: Page) -> None:
     page.click("button[aria-label='Switch theme']")
     page.reload()
     page.expect(lambda: page.browser.run(background) != light)
+
+
+def test_open_panel_at_1280_px_shows_every_filter(page: Page) -> None:
+    page.browser.emulate(1280, 800)
+    page.open("jobs/1?group=nightly")
+    page.see(".panel h2", "Job 1")
+    page.see(".filters .archived")
+    right = "return document.querySelector(arguments[0]).getBoundingClientRect().right"
+    assert page.browser.run(right, ".filters .archived") <= page.browser.run(right, ".filters")
+
+
+def test_enlarge_text_keeps_top_bar_on_screen(page: Page) -> None:
+    page.browser.emulate(1280, 800)
+    page.open()
+    page.stub("/v1/auth", {"mode": "off", "you": {"user": "ann", "roles": ["admin"]}})
+    page.browser.run("return import('./ui/shell/session.js').then(({ refreshSession }) => refreshSession())")
+    page.browser.run("document.documentElement.style.fontSize = '24px'")
+    page.see("#user button", "Log out")
+    assert page.browser.run("return document.querySelector('#user button').getBoundingClientRect().right") <= 1280

@@ -141,3 +141,36 @@ def test_visit_other_site_while_logged_in_cannot_use_session(
 
     # The browser logs the blocked requests as errors.
     page.browser.take_log()
+
+
+def test_log_out_without_node_locks_page_and_completes_later(page: Page, cluster: Cluster, node: Node) -> None:
+    node.submit_delayed(name="nightly")
+    token = require_token(cluster, "read")
+    page.open("jobs")
+    page.log_in(token)
+    page.see(".job-table", "nightly")
+
+    page.stub("/v1/session", {}, 502)
+    page.click("#user button", "Log out")
+    page.see(".login", "Cannot reach")
+    page.see_none(".job-table")
+
+    # This also removes the stub.
+    page.reload()
+    page.see(TOKEN_FIELD)
+
+
+def test_edit_schedule_with_another_token_keeps_tenant_and_submitter(page: Page, cluster: Cluster, node: Node) -> None:
+    node.request("PUT", "schedules/report", {"every_ms": 3_600_000, "spec": {"shell": "true", "tenant": "acme"}})
+    before = node.get("schedules/report")
+    token = cluster.create_token("eve", "operate", "--queue", "default", "--tenant", "other")
+    require_token(cluster, "read")
+
+    page.open("schedules/report")
+    page.log_in(token)
+    page.click(".page-header button", "Edit")
+    page.fill_dialog("Interval", "2h\n")
+    page.see("[aria-label='Next runs']", "Every 2 h")
+
+    after = json.loads(cluster.administer("--json", "schedule", "show", "report"))
+    assert (after["created_by"], after["spec"]) == (before["created_by"], before["spec"])

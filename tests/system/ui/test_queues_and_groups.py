@@ -123,3 +123,19 @@ def test_reach_max_fails_explains_holds_and_retry_keeps_them(page: Page, node: N
     page.click("button", "Unhold all")
     page.confirm("Unhold 2 jobs")
     page.expect(lambda: node.field("status", *held), ["delayed"] * 2)
+
+
+def test_pause_all_offers_only_the_resume_that_has_an_effect(page: Page, node: Node) -> None:
+    node.submit_delayed(queue="mail")
+    node.request("PUT", "queues/mail", {"paused": True, "for_ms": 600_000})
+    page.open("queues")
+    page.see("[data-key=mail] h2", "paused", "ends in")
+
+    page.click("button", "Pause all")
+    page.confirm("Pause all queues")
+    page.see("[data-key=mail] h2", "all queues paused")
+    page.see_all("[data-key=mail] button", ["Cancel waiting"])
+
+    page.open("queues/mail")
+    page.click(".page-header button", "Resume all")
+    page.see(".queue-heading", "paused", "ends in")

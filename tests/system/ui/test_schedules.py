@@ -1,16 +1,24 @@
 """The Schedules view."""
 
-from cluster import Node
+from cluster import Cluster, Node
 from page import Page
 
 
 def test_create_schedule_keeps_dialog_on_error_and_runs(page: Page, node: Node) -> None:
     page.open("schedules")
     page.click("button", "New schedule")
-    for label, text in (("Name", "often"), ("When", "every now and then"), ("Command", "echo often\n")):
+    for label, text in (("Name", "often"), ("Cron expression", "every week at 9:00"), ("Command", "echo often\n")):
         page.fill_dialog(label, text)
-    page.see("dialog [role=alert]", "invalid timing 'every now and then'")
-    page.fill_dialog("When", "every 900000 min")
+    page.see("dialog [role=alert]", "Cron expression: ")
+
+    page.fill_dialog("Cron expression", "@daily")
+    page.fill_dialog("Time zone", "Mars/Base\n")
+    page.see("dialog [role=alert]", "Time zone: invalid time zone 'Mars/Base'")
+
+    page.choose_in_dialog("Repeat", "At an interval")
+    page.fill_dialog("Interval", "900000 min")
+    page.see("dialog .meaning", "625 days")
+    assert "Time zone" not in page.browser.texts("dialog label")
     page.fill_dialog("Working directory", "/")
     page.confirm("Create schedule")
     page.expect(lambda: node.get("schedules/often")["every_ms"], 900_000 * 60_000)
@@ -34,7 +42,10 @@ def test_show_failing_schedule_names_error_and_pauses(page: Page, node: Node) ->
     page.see(".run-list li", "failed", "no such table")
 
     page.click(".page-header button", "Edit")
-    page.fill_dialog("When", "every Tuesday at 8:30\n")
+    page.fill_dialog("Cron expression", "30 8 * * 2")
+    page.see("dialog .meaning", "Every Tuesday at 08:30 UTC", "Next")
+    page.audit()
+    page.confirm("Save")
     page.see("[aria-label='Next runs']", "Every Tuesday at 08:30 UTC", "paused")
     assert node.get("schedules/report")["cron"] == "30 8 * * 2"
 
@@ -54,6 +65,7 @@ def test_show_schedule_with_failed_batch_marks_the_run(page: Page, node: Node) -
 def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
     op = {"shell": "echo one\necho two", "cwd": "/", "env": {"LANG": "C"}, "timeout_s": 2.5, "stdout_file": "/dev/null"}
     spec = {"ops": [op], "meta": {"big": 12345678901234567890123}, "environment": {"COLOR": "red"}, "reason": "ops"}
+    spec |= {"unique": "kept", "on_conflict": "keep"}
     node.request(
         "PUT", "schedules/kept", {"every_ms": 930_000, "overlap": "skip", "whole_run": True, "paused": True, "spec": spec}
     )
@@ -66,8 +78,7 @@ def test_edit_schedule_preserves_other_fields(page: Page, node: Node) -> None:
     for label, target, field in (("Queue", expected["spec"], "queue"), ("Command", expected["spec"]["ops"][0], "shell")):
         target[field] = "changed"
         page.click(".page-header button", "Edit")
-        page.see("dialog")
-        assert page.browser.run("return document.querySelector('dialog input').value") == "every 930 s"
+        page.see("dialog .meaning", "15 minutes 30 seconds")
 
         page.fill_dialog(label, "changed")
         page.confirm("Save")
@@ -86,3 +97,17 @@ def test_show_schedule_removed_by_another_user_says_so(page: Page, node: Node) -
     node.request("DELETE", "schedules/brief")
     page.see(".empty", "This schedule does not exist")
     page.see_none(".stale")
+
+
+def test_edit_command_of_schedule_derives_a_new_key(page: Page, cluster: Cluster, node: Node) -> None:
+    def create(name: str, command: str) -> str:
+        cluster.administer("schedule", "create", name, "--every", "1h", "--unique-command", "--cwd", "/", "--shell", command)
+        return node.get(f"schedules/{name}")["spec"]["unique"]
+
+    create("edited", "echo old")
+    page.open("schedules/edited")
+    page.click(".page-header button", "Edit")
+    page.fill_dialog("Command", "echo new\n")
+    page.see("[aria-label=Job]", "echo new")
+
+    assert node.get("schedules/edited")["spec"]["unique"].startswith(create("fresh", "echo new"))

@@ -22,6 +22,37 @@ def test_show_worker_without_heartbeat_is_unresponsive(page: Page, node: Node) -
     page.see(row(job), "studio is unresponsive for")
     page.open("workers")
     page.see(".worker[aria-label=studio] .badge", "unresponsive for")
+    page.see(".banner", "Worker studio is unresponsive")
+    assert "Healthy" not in page.see(".health-pill")
+
+    page.click(".worker[aria-label=studio] button", "Evict worker")
+    page.confirm("Evict worker")
+    page.see("main", "0 external workers")
+
+
+def test_show_queue_counts_only_workers_that_can_take_jobs(page: Page, node: Node) -> None:
+    node.submit_delayed(queue="films")
+    for name, heartbeat_ms in (("dead", 1), ("paused", HOUR_MS), ("ready", HOUR_MS)):
+        node.request(
+            "PUT", f"workers/{name}", {"queues": ["films"], "ttl_ms": HOUR_MS, "metadata": {"heartbeat_ms": heartbeat_ms}}
+        )
+    node.request("POST", "workers/paused/pause", {})
+    page.open("queues")
+    page.see_all("[data-key=films] .queue-name p", ["ready"])
+
+    node.request("POST", "workers/ready/pause", {})
+    page.see_all("[data-key=films] .queue-name p", ["All workers are paused or unresponsive"])
+
+
+def test_create_limit_with_existing_name_keeps_that_limit(page: Page, node: Node) -> None:
+    node.request("PUT", "limits/database", {"max": 4})
+    page.open("workers")
+    page.click("button", "New limit")
+    page.fill_dialog("Name", "database")
+    page.fill_dialog("Maximum", "400\n")
+
+    page.see("dialog [role=alert]", "the limit database already exists")
+    assert node.get("limits/database")["max"] == 4
 
 
 def test_add_worker_hint_on_loopback_includes_server(page: Page) -> None:

@@ -1,10 +1,19 @@
 // The cards of the Cluster view that show and change settings: submissions, access and the policy.
 
 import { ask } from "../shared/api.js";
-import { button, card } from "../shared/controls.js";
-import { digits, form, h, typed, when } from "../shared/dom.js";
+import { button, capitalize, card } from "../shared/controls.js";
+import { confirm, count, digits, form, h, when } from "../shared/dom.js";
 import { guarded } from "../shared/permissions.js";
-import { change, exactDuration, milliseconds } from "../shared/settings.js";
+import { change } from "../shared/settings.js";
+import {
+  countField,
+  durationField,
+  exactDuration,
+  inWords,
+  parseCount,
+  parseDuration,
+  parsePeriod,
+} from "../shared/typed-values.js";
 
 /** @typedef {import("../../../../clients/typescript/src/schemas.js").Auth} Auth */
 /** @typedef {import("../../../../clients/typescript/src/schemas.js").Drain} Drain */
@@ -16,9 +25,11 @@ import { change, exactDuration, milliseconds } from "../shared/settings.js";
  * @property {keyof Policy} name
  * @property {string} title
  * @property {string} text The current value, in words.
- * @property {{ label: string, value: string, choices?: Record<string, string> }} field
- * @property {(text: string) => unknown} parse
+ * @property {import("../shared/dom.js").Field} field
+ * @property {(text: string) => Promise<unknown>} toValue Returns the value to save, or fails.
  */
+
+/** @typedef {"archive_after_ms" | "delete_after_ms"} PeriodName */
 
 const ACCESS_MODES = {
   off: ["on-hold", "open", "Anyone who can reach a node has full access."],
@@ -106,24 +117,31 @@ function accessCard({ mode, you }) {
 function rules(policy) {
   const oversized = { false: "Keep waiting", true: "Put on hold" };
   const holdsOversized = policy.bury_impossible ? "true" : "false";
+  const poolTimeout = exactDuration(policy.pool_timeout_ms ?? 0);
   /** @type {Rule[]} */
   const all = [
     {
       name: "live_jobs_max",
       title: "Maximum number of unfinished jobs",
       text: digits(policy.live_jobs_max ?? 0),
-      field: { label: "Jobs", value: String(policy.live_jobs_max) },
-      parse: typed,
+      field: countField({ name: "live_jobs_max", label: "Jobs", value: digits(policy.live_jobs_max ?? 0) }),
+      toValue: parseCount,
     },
-    durationRule(policy, "archive_after_ms", "Archive finished jobs after", "7 d (empty for never)"),
-    durationRule(policy, "delete_after_ms", "Delete archived jobs after", "30 d (empty for never)"),
-    durationRule(policy, "pool_timeout_ms", "Restart a failed leader's jobs after", "2 s"),
+    periodRule(policy, "archive_after_ms", "Archive finished jobs after"),
+    periodRule(policy, "delete_after_ms", "Delete finished jobs after"),
+    {
+      name: "pool_timeout_ms",
+      title: "Restart a failed leader's jobs after",
+      text: poolTimeout,
+      field: durationField({ name: "pool_timeout_ms", label: "Duration", value: poolTimeout }),
+      toValue: parseDuration,
+    },
     {
       name: "bury_impossible",
       title: "Jobs that are too large for every worker",
       text: oversized[holdsOversized],
       field: { label: "Action", value: holdsOversized, choices: oversized },
-      parse: (text) => text === "true",
+      toValue: async (text) => text === "true",
     },
   ];
   return all.filter(({ name }) => name in policy);
@@ -131,23 +149,60 @@ function rules(policy) {
 
 /**
  * @param {Policy} policy
- * @param {"archive_after_ms" | "delete_after_ms" | "pool_timeout_ms"} name
+ * @param {PeriodName} name
  * @param {string} title
- * @param {string} example
  * @returns {Rule}
  */
-function durationRule(policy, name, title, example) {
+function periodRule(policy, name, title) {
   const ms = policy[name] ?? null;
-  const value = ms === null ? "" : exactDuration(ms);
-  const field = { label: `Duration, such as ${example}`, value };
-  return { name, title, text: value || "Never", field, parse: milliseconds };
+  const value = ms === null ? "never" : exactDuration(ms);
+
+  /** @param {Record<string, string>} values */
+  async function explain(values) {
+    const { meaning, deleted } = await previewPeriod(policy, name, values[name]);
+    return [meaning, deleted > 0 && h("b.error-text", {}, ` This deletes ${count(deleted, "job")} now.`)];
+  }
+
+  /** @param {string} text */
+  async function toValue(text) {
+    const { periodMs, meaning, deleted } = await previewPeriod(policy, name, text);
+    if (deleted === 0) return periodMs;
+
+    const verb = `Delete ${count(deleted, "job")}`;
+    const about = [
+      h("p", {}, meaning),
+      h("p", {}, "This cannot be undone. A job that an unfinished job still needs is deleted later."),
+    ];
+    if (!(await confirm(`${verb}?`, verb, null, { destroys: true, about }))) throw new Error("Nothing was changed.");
+    return periodMs;
+  }
+
+  const field = { label: 'Period, or "never"', hint: "30d", value, explain };
+  return { name, title, text: capitalize(value), field, toValue };
+}
+
+/**
+ * @param {Policy} policy
+ * @param {PeriodName} name
+ * @param {string} text
+ */
+async function previewPeriod(policy, name, text) {
+  const periodMs = await parsePeriod(text);
+  /** @type {{ archive_after_ms: number | null, would_delete: number }} */
+  const preview = await ask("/v1/policy/preview", "POST", { [name]: periodMs });
+
+  const outcome = name === "archive_after_ms" ? "archived" : "deleted";
+  const rule = periodMs === null ? `never ${outcome}` : `${outcome} ${inWords(periodMs)} after they finish`;
+  const lowersArchiveAge = name === "delete_after_ms" && preview.archive_after_ms !== policy.archive_after_ms;
+  const sideEffect = lowersArchiveAge ? " This also lowers the period for archiving to the same value." : "";
+  return { periodMs, meaning: `Jobs are ${rule}.${sideEffect}`, deleted: preview.would_delete };
 }
 
 /** @param {Rule} rule */
-function ruleRow({ name, title, text, field, parse }) {
+function ruleRow({ name, title, text, field, toValue }) {
   const edit = () =>
-    form(title, "Save", [{ name, ...field }], (values) =>
-      change("/v1/policy", "PUT", { [name]: parse(values[name]) })(),
+    form(title, "Save", [{ name, ...field }], async (values) =>
+      change("/v1/policy", "PUT", { [name]: await toValue(values[name]) })(),
     );
   const action = guarded(button("Edit", edit, { icon: "edit" }), "administerAll");
   action.setAttribute("aria-label", `Edit: ${title}`);

@@ -202,11 +202,11 @@ function noteConnection(previous, { isConnected, status }) {
 }
 
 /** @param {Snapshot} snapshot */
-function noteLeader({ at, leader, status: { term } }) {
+function noteLeader({ at, leader, status: { id, term } }) {
   if (leader === null) {
     if (lastLeader && lastLeader.lostAt === undefined) {
       lastLeader.lostAt = at;
-      addEvent("candidate", "The cluster has no leader", `Node ${lastLeader.id} led term ${lastLeader.term}`);
+      addEvent("candidate", `Node ${id} cannot reach a leader`, `Node ${lastLeader.id} led term ${lastLeader.term}`);
     }
     return;
   }

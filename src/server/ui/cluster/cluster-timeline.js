@@ -65,7 +65,9 @@ export function commitRate(snapshots, index) {
 /** @param {Snapshot} snapshot */
 function termSegment({ isConnected, leader, status }) {
   if (!isConnected) return { kind: "unknown", label: "unknown" };
-  return leader === null ? { kind: "candidate", label: "no leader" } : { kind: "term", label: `term ${status.term}` };
+  return leader === null
+    ? { kind: "candidate", label: "no known leader" }
+    : { kind: "term", label: `term ${status.term}` };
 }
 
 /**

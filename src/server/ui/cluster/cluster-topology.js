@@ -3,6 +3,7 @@
 import { memberHref, servingNode } from "./cluster-state.js";
 import { button } from "../shared/controls.js";
 import { confirm, count, digits, h, memory } from "../shared/dom.js";
+import { isCutOff } from "../shared/health.js";
 import { guarded } from "../shared/permissions.js";
 import { render, styled, svg } from "../shared/render.js";
 import { change } from "../shared/settings.js";
@@ -45,14 +46,19 @@ function topology(snapshot) {
 }
 
 /** @param {Snapshot} snapshot */
-function vacancy({ isConnected, members }) {
-  const voters = members.filter((member) => member.role === "voter").length;
-  const [state, title, text] = !isConnected
-    ? ["unknown", "Leader unknown", "The cluster keeps running while a majority of its members is up."]
-    : voters === 0
-      ? ["unknown", "No cluster yet", "This node is waiting to form or join a cluster."]
-      : ["candidate", "No leader", `An election needs ${Math.floor(voters / 2) + 1} of ${count(voters, "vote")}.`];
+function vacancy(snapshot) {
+  const [state, title, text] = explainVacancy(snapshot);
   return h(`div.vacancy.${state}`, { "data-key": "vacancy" }, h("b", {}, title), h("p", {}, text));
+}
+
+/** @param {Snapshot} snapshot */
+function explainVacancy({ isConnected, members, status }) {
+  const voters = members.filter((member) => member.role === "voter").length;
+  if (!isConnected)
+    return ["unknown", "Leader unknown", "The cluster keeps running while a majority of its members is up."];
+  if (voters === 0) return ["unknown", "No cluster yet", `Node ${status.id} is waiting to form or join a cluster.`];
+  if (isCutOff()) return ["unknown", `Node ${status.id} is cut off`, "The other members have a leader."];
+  return ["candidate", "No leader", `An election needs ${Math.floor(voters / 2) + 1} of ${count(voters, "vote")}.`];
 }
 
 function singleNodeHint() {

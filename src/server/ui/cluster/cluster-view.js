@@ -8,7 +8,7 @@ import { commitRate, timeline } from "./cluster-timeline.js";
 import { renderTopology } from "./cluster-topology.js";
 import { card, pageHeader } from "../shared/controls.js";
 import { count, digits, h } from "../shared/dom.js";
-import { health } from "../shared/health.js";
+import { health, isCutOff } from "../shared/health.js";
 import { render } from "../shared/render.js";
 
 /** @typedef {import("./cluster-state.js").Snapshot} Snapshot */
@@ -88,15 +88,11 @@ export function clusterView() {
 
 /** @param {Snapshot} snapshot */
 function summaryFigures(snapshot) {
-  const { isConnected, leader, status } = snapshot;
+  const { isConnected, status } = snapshot;
   const rate = Math.round(commitRate(snapshots, snapshots.length - 1));
   const lastSeen = "last seen";
   return [
-    leader !== null
-      ? figure("Leader", `Node ${leader}`, "accepts writes")
-      : isConnected
-        ? figure("Leader", "None", "writes are unavailable", "failed")
-        : figure("Leader", "Unknown", status.leader ? `${lastSeen}: node ${status.leader.id}` : "no connection"),
+    leaderFigure(snapshot),
     figure("Term", digits(status.term), isConnected ? "rises with each election" : lastSeen),
     votersFigure(snapshot),
     figure(
@@ -105,6 +101,15 @@ function summaryFigures(snapshot) {
       isConnected ? `${count(rate, "entry", "entries")} per second` : lastSeen,
     ),
   ];
+}
+
+/** @param {Snapshot} snapshot */
+function leaderFigure({ isConnected, leader, status }) {
+  if (leader !== null) return figure("Leader", `Node ${leader}`, "accepts writes");
+  if (!isConnected)
+    return figure("Leader", "Unknown", status.leader ? `last seen: node ${status.leader.id}` : "no connection");
+  if (isCutOff()) return figure("Leader", "Unreachable", `from node ${status.id}`, "failed");
+  return figure("Leader", "None", "writes are unavailable", "failed");
 }
 
 /** @param {Snapshot} snapshot */

@@ -9,11 +9,13 @@ import { formatJson, parseTypedJson } from "../shared/json-view.js";
 import { GPU, requestedAmount } from "../shared/named-resources.js";
 import { done } from "../shared/notice.js";
 import { jobHref } from "../shared/routes.js";
+import { durationField, exactDuration, parseDuration } from "../shared/typed-values.js";
+import { restartChoice } from "./restart-choice.js";
 
 /**
  * @typedef {object} Editor
- * @property {{ name: string, label: string, value: string, type?: string }[]} fields
- * @property {(values: Record<string, string>) => object} patchOf
+ * @property {import("../shared/dom.js").Field[]} fields
+ * @property {(values: Record<string, string>) => Promise<object>} patchOf
  */
 
 /**
@@ -37,20 +39,28 @@ export async function editJob(job) {
   if (isFinished(job)) {
     await form(`Edit and rerun job ${id}`, "Submit a copy", editor.fields, async (values) => {
       /** @type {{ id: number }} */
-      const copy = await ask(`/v1/jobs/${id}/rerun`, "POST", { set: editor.patchOf(values) });
+      const copy = await ask(`/v1/jobs/${id}/rerun`, "POST", { set: await editor.patchOf(values) });
       done(`Job ${id} resubmitted as job ${copy.id}.`, { href: jobHref(copy.id) });
     });
     refreshSoon();
     return;
   }
   const verb = startsAfterEdit(job) ? "Save and retry" : "Save";
-  if (!(await form(`Edit job ${id}`, verb, editor.fields, (values) => save(job, editor.patchOf(values))))) return;
-  if (startsAfterEdit(job)) {
+  const original = editor.fields.find(({ name }) => name === "payload")?.value;
+  const restart = await restartChoice(job, (values) => values.payload !== original);
+  const fields = restart ? [...editor.fields, restart.field] : editor.fields;
+  const saved = await form(`Edit job ${id}`, verb, fields, async (values) =>
+    save(job, { ...(await editor.patchOf(values)), ...restart?.patchOf(values) }),
+  );
+  if (!saved) return;
+
+  const step = restart?.patchOf(saved).from_step;
+  if (startsAfterEdit(job) && !step) {
     const result = await requeue([id], ["failed", "retrying"]);
     if (result.changed.length + result.rejections.length > 0)
       return report(result, { verb: "retry", outcome: "edited and queued for retry" });
   }
-  done(`Job ${id} edited.`);
+  done(step ? `Job ${id} edited and queued for retry from step ${step}.` : `Job ${id} edited.`);
   refreshSoon();
 }
 
@@ -121,20 +131,31 @@ function editorOf(job) {
  */
 function withDeadline(editor, job) {
   if (!editor) return null;
-  const value = Number.isFinite(job.expire_ms) ? String(job.expire_ms / 1000) : "";
+  const value = Number.isFinite(job.expire_ms) ? exactDuration(job.expire_ms) : "";
+  const field = durationField({ name: "expire_ms", label: "Start within", hint: "No deadline", value });
   return {
-    fields: [...editor.fields, { name: "expire", label: "Start within (seconds)", value }],
-    patchOf: (values) => {
-      const seconds = optionalDecimal(values.expire);
-      const deadline = { expire_ms: typeof seconds === "number" ? Math.round(seconds * 1000) : seconds };
-      return { ...editor.patchOf(values), ...(values.expire !== value && deadline) };
-    },
+    fields: [...editor.fields, field],
+    patchOf: async (values) => ({
+      ...(await editor.patchOf(values)),
+      ...(values.expire_ms !== value && { expire_ms: await optionalDuration(values.expire_ms) }),
+    }),
   };
 }
 
 /** @param {number | null | undefined} seconds */
 function timeLimitField(seconds) {
-  return { name: "limit", label: "Time limit (seconds)", value: seconds ? String(number(seconds)) : "" };
+  const value = seconds ? exactDuration(Math.round(number(seconds) * 1000)) : "";
+  return durationField({ name: "timeout_s", label: "Time limit", hint: "No limit", value });
+}
+
+/**
+ * @param {number | null | undefined} seconds
+ * @param {Record<string, string>} values
+ */
+async function timeLimitPatch(seconds, { timeout_s: text }) {
+  if (text === timeLimitField(seconds).value) return {};
+  const ms = await optionalDuration(text);
+  return { timeout_s: ms === null ? null : ms / 1000 };
 }
 
 /**
@@ -153,10 +174,10 @@ function commandEditor({ args: { shell, argv, cwd } = {} }, timeLimit) {
       { name: "cwd", label: "Working directory", value: cwd ?? "" },
       timeLimitField(timeLimit),
     ],
-    patchOf: (values) => ({
+    patchOf: async (values) => ({
       ...(argv ? { argv: parseTypedJson(values.command) } : { shell: values.command }),
       ...(values.cwd !== (cwd ?? "") && { cwd: values.cwd.trim() || null }),
-      ...(values.limit !== timeLimitField(timeLimit).value && { timeout_s: optionalDecimal(values.limit) }),
+      ...(await timeLimitPatch(timeLimit, values)),
     }),
   };
 }
@@ -175,9 +196,13 @@ function payloadEditor(ops) {
     body === undefined ? { label: "Arguments (JSON)", value: formatJson(args) } : { label: "Body", value: body };
   return {
     fields: [{ name: "payload", type: "textarea", ...field }, timeLimitField(edited.timeout_s)],
-    patchOf: ({ payload, limit }) => {
+    patchOf: async (values) => {
+      const { payload } = values;
+      const timeLimit = await timeLimitPatch(edited.timeout_s, values);
+      if (payload === field.value && ops.length === 1) return timeLimit;
+
       const input = body === undefined ? { args: parseTypedJson(payload) } : { body: payload };
-      const change = { ...input, timeout_s: optionalDecimal(limit) };
+      const change = { ...input, ...timeLimit };
       return { ops: ops.map((op) => ({ ...specOf(op), ...ownPriority(op, ops), ...(op === edited && change) })) };
     },
   };
@@ -209,6 +234,6 @@ function decimal(text) {
  * Returns `null` for an empty field, with which a patch removes the setting.
  * @param {string} text
  */
-function optionalDecimal(text) {
-  return text.trim() === "" ? null : decimal(text);
+async function optionalDuration(text) {
+  return text.trim() === "" ? null : parseDuration(text);
 }

@@ -161,7 +161,7 @@ function stepItem(job, step, timeline, action) {
       outcome(step.result_preview, step.error),
       signal !== null &&
         step.status === "waiting" &&
-        changeButton([job], "Send signal", () => sendSignal(job.id, signal)),
+        changeButton([job], "Send signal", () => sendSignal(job.id, step, signal)),
       action,
     ]),
     step.children.length > 0 && h("ul", {}, step.children.map(childItem)),
@@ -214,15 +214,16 @@ function describeCounts(counts) {
 
 /**
  * @param {number} id
+ * @param {Step} step
  * @param {string} name
  */
-async function sendSignal(id, name) {
+async function sendSignal(id, { op, name: step }, name) {
   // One key for the whole dialog, so that a second attempt after a lost response delivers nothing twice.
   const key = crypto.getRandomValues(new Uint32Array(4)).join("-");
   const field = { name: "value", label: "Value (JSON)", hint: 'Optional, such as true or "some text"' };
-  const isSent = await form(`Send signal ${name} to job ${id}`, "Send", [field], ({ value }) =>
-    ask(`/v1/jobs/${id}/signals`, "POST", { name, key, value: parseTypedJson(value.trim() || "null") }),
+  const isSent = await form(`Send signal ${name} to step ${step} of job ${id}`, "Send", [field], ({ value }) =>
+    ask(`/v1/jobs/${id}/signals`, "POST", { name, step, op, key, value: parseTypedJson(value.trim() || "null") }),
   );
-  if (isSent) done(`Sent signal ${name} to job ${id}`);
+  if (isSent) done(`Sent signal ${name} to step ${step} of job ${id}`);
   refreshSoon();
 }

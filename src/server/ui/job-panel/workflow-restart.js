@@ -127,7 +127,7 @@ function describeReplay(failures) {
  * @param {Workflow} workflow
  * @returns {Promise<StepHistory>}
  */
-async function readHistory(job, workflow) {
+export async function readHistory(job, workflow) {
   const steps = workflow.omitted > 0 ? await fetchAllSteps(job.id) : workflow.steps;
   const current = steps.filter(({ op }) => op === steps.at(-1)?.op);
   return { job, steps: current.map(({ name, status }) => ({ name, status })) };
@@ -150,7 +150,7 @@ function discardedBy(histories, name) {
  * @param {StepHistory[]} histories
  * @param {string} name
  */
-function describeRestart(histories, name) {
+export function describeRestart(histories, name) {
   const restarted = discardedBy(histories, name);
   const discarded = restarted.flatMap(({ steps }) => steps);
   const alike = Map.groupBy(discarded, (step) => `${step.status} ${step.name}`);

@@ -6,7 +6,7 @@ import { guarded } from "../shared/permissions.js";
 import { functionForm, jobTypeSwitch } from "./submit-function.js";
 
 export const newJob = () => guarded(action("New job", async function commandForm() {
-  const fields = [{ name: "shell", label: "Command", hint: "./extract --all" }, { name: "cwd", label: "Working directory", hint: "/srv/etl" }, { name: "queue", label: "Queue", value: "default" }];
+  const fields = [{ name: "shell", label: "Command", hint: "./extract --all", type: "command" }, { name: "cwd", label: "Working directory", hint: "/srv/etl" }, { name: "queue", label: "Queue", value: "default" }];
   await form("New job", "Submit", fields, async ({ shell, cwd, queue }) => {
     const { results: [job] } = await ask("/v1/jobs", "POST", { shell, cwd: cwd.trim() || undefined, queue: queue.trim() });
     if (!job.ok) throw new Error(job.error.message);

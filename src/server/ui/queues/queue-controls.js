@@ -3,12 +3,30 @@
 import { now } from "../shared/api.js";
 import { selectJobs } from "../jobs/bulk.js";
 import { button, joined, showError } from "../shared/controls.js";
-import { count, duration, h } from "../shared/dom.js";
+import { coming, count, duration, h } from "../shared/dom.js";
 import { ACTIONS, changeButton, runAction } from "../jobs/job-actions.js";
 import { stateLabel } from "../shared/job-state.js";
 import { guarded } from "../shared/permissions.js";
 import { change } from "../shared/settings.js";
-import { reportedQueues } from "../workers/worker-status.js";
+import { reportedQueues, unresponsiveText } from "../workers/worker-status.js";
+
+/**
+ * @param {Pick<Queue, "paused" | "until">} queue
+ * @param {QueueList} list
+ */
+export function pauseBadge(queue, list) {
+  const { paused, until } = list.paused ? list : queue;
+  if (!paused) return null;
+  const label = list.paused ? "all queues paused" : "paused";
+  return [
+    h("span.badge.on-hold", {}, label),
+    until !== undefined && h("span.dim.pause-end", {}, " ends ", coming(until)),
+  ];
+}
+
+export function resumeAllButton() {
+  return guarded(button("Resume all", setPaused("*", false), { icon: "play", kind: "primary" }), "administerAll");
+}
 
 /** @param {Pick<Queue, "name" | "paused">} queue */
 export function pauseButton({ name, paused }) {
@@ -66,9 +84,14 @@ export function setPaused(name, paused) {
  * @param {{ pool: Pool, workers: RegisteredWorker[] }} capacity
  */
 export function servedBy(name, { pool, workers }) {
-  const external = workers.filter((worker) => worker.type !== "pool" && reportedQueues(worker).includes(name));
-  const usesPool = pool.active && pool.size > 0 && pool.queues.includes(name);
-  if (!usesPool && external.length === 0) return h("a.warning-text", { href: "#/workers" }, "No registered worker");
+  const registered = workers.filter((worker) => worker.type !== "pool" && reportedQueues(worker).includes(name));
+  const external = registered.filter((worker) => !worker.paused && !unresponsiveText(worker));
+  const hasPool = pool.active && pool.size > 0 && pool.queues.includes(name);
+  const usesPool = hasPool && !workers.some((worker) => worker.on_leader && worker.paused);
+  if (!usesPool && external.length === 0) {
+    const text = hasPool || registered.length > 0 ? "All workers are paused or unresponsive" : "No registered worker";
+    return h("a.warning-text", { href: "#/workers" }, text);
+  }
   return joined(
     [
       usesPool && "Built-in pool",

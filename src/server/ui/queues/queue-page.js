@@ -14,8 +14,10 @@ import {
   changeQueueJobs,
   fairnessToggle,
   longestWait,
+  pauseBadge,
   pauseButton,
   recentRate,
+  resumeAllButton,
   retentionFacts,
   servedBy,
 } from "./queue-controls.js";
@@ -85,10 +87,10 @@ export function queuePage(name) {
           {},
           h("a", { href: "#/queues" }, "Queues"),
           h("h1.truncate", {}, name),
-          (queue.paused || list.paused) && h("span.badge.on-hold", {}, list.paused ? "all queues paused" : "paused"),
+          pauseBadge(queue, list),
           h("p.dim", { "data-key": "facts" }, joined(facts)),
         ),
-        h("div.actions", {}, queueActions(queue, counts)),
+        h("div.actions", {}, queueActions(queue, list, counts)),
       );
       render(
         tiles,
@@ -102,14 +104,15 @@ export function queuePage(name) {
 
 /**
  * @param {Pick<Queue, "name" | "paused" | "fair">} queue
+ * @param {QueueList} list
  * @param {StateCounts} counts
  */
-function queueActions(queue, counts) {
+function queueActions(queue, list, counts) {
   const { name } = queue;
   const retry = () => changeQueueJobs(ACTIONS.retry, name, "failed");
   return [
     fairnessToggle(queue),
-    pauseButton(queue),
+    list.paused ? resumeAllButton() : pauseButton(queue),
     changeButton([{ queue: name }], "Retry failed", retry, { icon: "retry", disabled: counts.failed === 0 }),
     cancelWaitingButton(name, counts.waiting),
   ];

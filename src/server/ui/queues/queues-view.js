@@ -10,8 +10,10 @@ import {
   cancelWaitingButton,
   fairnessToggle,
   longestWait,
+  pauseBadge,
   pauseButton,
   recentRate,
+  resumeAllButton,
   servedBy,
   setPaused,
 } from "./queue-controls.js";
@@ -44,10 +46,8 @@ export function queuesView() {
 
   function draw() {
     if (!data) return;
-    const toggle = data.list.paused
-      ? button("Resume all", setPaused("*", false), { icon: "play", kind: "primary" })
-      : button("Pause all", pauseAll, { icon: "pause" });
-    render(globalActions, guarded(toggle, "administerAll"));
+    const pause = guarded(button("Pause all", pauseAll, { icon: "pause" }), "administerAll");
+    render(globalActions, data.list.paused ? resumeAllButton() : pause);
     render(content, queueList(data, filter.value));
   }
 
@@ -106,7 +106,6 @@ function queueList(data, search) {
 function queueRow(queue, data) {
   const { name } = queue;
   const counts = totalCounts([queue]);
-  const isPaused = queue.paused || data.list.paused;
   const estimate = roughly(data.backlogs.get(name));
   return h(
     "li",
@@ -114,13 +113,7 @@ function queueRow(queue, data) {
     h(
       "div.queue-name",
       {},
-      h(
-        "h2",
-        {},
-        h("a.truncate", { href: queueHref(name) }, name),
-        " ",
-        isPaused && h("span.badge.on-hold", {}, "paused"),
-      ),
+      h("h2", {}, h("a.truncate", { href: queueHref(name) }, name), " ", pauseBadge(queue, data.list)),
       h("p.dim.truncate", {}, servedBy(name, data)),
       fairnessToggle(queue),
     ),
@@ -137,7 +130,7 @@ function queueRow(queue, data) {
       figure("Clears in", estimate),
       figure("10-min average", recentRate(queue)),
     ),
-    h("div.actions", {}, pauseButton(queue), cancelWaitingButton(name, counts.waiting)),
+    h("div.actions", {}, !data.list.paused && pauseButton(queue), cancelWaitingButton(name, counts.waiting)),
   );
 }
 

@@ -1,13 +1,14 @@
 // The buttons and dialogs that create, edit, run, pause and delete schedules.
 
 import { ask, OWN_ZONE } from "../shared/api.js";
-import { button } from "../shared/controls.js";
-import { command, confirm, form, h } from "../shared/dom.js";
+import { button, capitalize } from "../shared/controls.js";
+import { command, confirm, date, form, h } from "../shared/dom.js";
 import { done } from "../shared/notice.js";
 import { guarded } from "../shared/permissions.js";
 import { href } from "../shared/routes.js";
-import { parseTiming, timingText } from "./schedule-timing.js";
+import { describeTiming } from "./schedule-timing.js";
 import { change } from "../shared/settings.js";
+import { durationField, exactDuration, parse, parseDuration } from "../shared/typed-values.js";
 
 /** @typedef {import("../../../../clients/typescript/src/schemas.js").Schedule} Schedule */
 /** @typedef {import("../../../../clients/typescript/src/schemas.js").Op} SpecOp */
@@ -19,6 +20,8 @@ export const OVERLAP_LABELS = {
   "skip-run": "Skip the run, also for unfinished batches",
 };
 export const MISSED_LABELS = { once: "Run once to catch up", skip: "Skip the missed runs" };
+
+const REPEAT_LABELS = { cron: "At the times of a cron expression", interval: "At an interval" };
 
 /** @type {Definition} */
 const BLANK = { cron: "", missed: "once", overlap: "allow", spec: { queue: "default", ops: [{ shell: "" }] } };
@@ -75,7 +78,7 @@ function createSchedule() {
   return form("New schedule", "Create schedule", fields, async (values) => {
     const name = values.name.trim();
     if (!name) throw new Error("invalid name: expected the name of a schedule");
-    const definition = withEdits(BLANK, values, () => true);
+    const definition = await changesOf(values, (field) => field !== "cwd" || Boolean(values.cwd.trim()));
     await change(schedulePath(name), "PUT", { ...definition, if_absent: true })();
     done(`Schedule ${name} created.`, { href: scheduleHref(name) });
   });
@@ -87,9 +90,7 @@ async function editSchedule(name) {
   await form(`Edit the schedule ${name}`, "Save", fields, async (values) => {
     const isEdited = (/** @type {string} */ key) =>
       fields.some((field) => field.name === key && field.value !== values[key]);
-    // A definition is replaced as a whole, so this starts from the newest one, including its secrets.
-    const definition = withEdits(await ask(`${schedulePath(name)}?whole=true`), values, isEdited);
-    await change(schedulePath(name), "PUT", definition)();
+    await change(schedulePath(name), "PATCH", await changesOf(values, isEdited))();
   });
 }
 
@@ -102,24 +103,39 @@ async function deleteSchedule(name) {
   done(`Schedule ${name} deleted.`);
 }
 
-/** @param {Definition} definition */
+/**
+ * @param {Definition} definition
+ * @returns {import("../shared/dom.js").Field[]}
+ */
 function fieldsOf(definition) {
+  const { cron = "", every_ms: everyMs, time_zone: zone = OWN_ZONE } = definition;
   const { ops = [], queue = "default" } = definition.spec ?? {};
   const line = ops.length === 1 ? commandOf(ops[0]) : null;
   const commandFields = [
-    { name: "command", label: "Command", hint: "./extract --all", value: line ?? "" },
-    { name: "cwd", label: "Working directory", hint: "/srv/etl", value: ops[0]?.cwd ?? "" },
-  ];
-  return [
     {
-      name: "timing",
-      label: 'When: a cron expression, "every 5 min" or "every day at 3:00"',
-      hint: "30 2 * * *",
-      value: timingText(definition),
+      name: "command",
+      apiName: "spec.shell",
+      label: "Command",
+      hint: "./extract --all",
+      type: "command",
+      value: line ?? "",
     },
-    { name: "zone", label: "Time zone", value: definition.time_zone ?? OWN_ZONE },
+    { name: "cwd", apiName: "spec.cwd", label: "Working directory", hint: "/srv/etl", value: ops[0]?.cwd ?? "" },
+  ];
+  const usesCron = (/** @type {Record<string, string>} */ values) => values.repeat === "cron";
+  return [
+    { name: "repeat", label: "Repeat", value: everyMs ? "interval" : "cron", choices: REPEAT_LABELS },
+    { name: "cron", label: "Cron expression", hint: "30 2 * * * or @daily", value: cron, isShown: usesCron },
+    { name: "time_zone", label: "Time zone", value: zone, isShown: usesCron, explain: explainCron },
+    durationField({
+      name: "every_ms",
+      label: "Interval",
+      hint: "5m",
+      value: everyMs ? exactDuration(everyMs) : "",
+      isShown: (values) => !usesCron(values),
+    }),
     ...(line === null ? [] : commandFields),
-    { name: "queue", label: "Queue", value: queue },
+    { name: "queue", apiName: "spec.queue", label: "Queue", value: queue },
     {
       name: "overlap",
       label: "If the last job is unfinished",
@@ -130,25 +146,37 @@ function fieldsOf(definition) {
   ];
 }
 
+/** @param {Record<string, string>} values */
+async function explainCron(values) {
+  const timing = cronTiming(values);
+  if (!timing.cron) return null;
+  const { next = [] } = await parse(timing);
+  return `${capitalize(describeTiming(timing))}. Next, in your time zone: ${next.map(date).join(", ")}`;
+}
+
+/** @param {Record<string, string>} values */
+function cronTiming({ cron, time_zone: zone }) {
+  return { cron: cron.trim(), time_zone: zone.trim() };
+}
+
 /**
- * Returns a definition in which only the edited fields have changed.
- * @param {Definition} definition
+ * Returns the edited fields, as the API names them.
  * @param {Record<string, string>} values
  * @param {(field: string) => boolean} isEdited
  */
-function withEdits({ cron, time_zone, every_ms, missed, overlap, whole_run, spec = {} }, values, isEdited) {
-  const choice = isEdited("overlap") ? values.overlap : overlapChoice({ overlap, whole_run });
-  const isRetimed = isEdited("timing") || isEdited("zone");
-  // The node derives these kinds from a command's options, which an edit can change.
-  const ops = (spec.ops ?? []).map((op) =>
-    ["exec_to_files", "exec_as"].includes(op.kind ?? "") ? { ...op, kind: "exec" } : op,
-  );
-  if (isEdited("command")) ops[0] = { ...ops[0], argv: undefined, shell: values.command };
-  if (isEdited("cwd")) ops[0] = { ...ops[0], cwd: values.cwd.trim() || undefined };
+async function changesOf(values, isEdited) {
+  const { repeat, missed, overlap } = values;
+  const spec = {
+    ...(isEdited("command") && { shell: values.command }),
+    ...(isEdited("cwd") && { cwd: values.cwd.trim() || null }),
+    ...(isEdited("queue") && { queue: values.queue.trim() }),
+  };
   return {
-    ...(isRetimed ? parseTiming(values.timing, values.zone) : { cron, time_zone, every_ms }),
-    missed: isEdited("missed") ? values.missed : missed,
-    ...(choice === "skip-run" ? { overlap: "skip", whole_run: true } : { overlap: choice }),
-    spec: { ...spec, ops, queue: isEdited("queue") ? values.queue.trim() : spec.queue },
+    ...(repeat === "cron" && ["repeat", "cron", "time_zone"].some(isEdited) && cronTiming(values)),
+    ...(repeat === "interval" &&
+      ["repeat", "every_ms"].some(isEdited) && { every_ms: await parseDuration(values.every_ms) }),
+    ...(isEdited("missed") && { missed }),
+    ...(isEdited("overlap") && (overlap === "skip-run" ? { overlap: "skip", whole_run: true } : { overlap })),
+    ...(Object.keys(spec).length > 0 && { spec }),
   };
 }

@@ -1,5 +1,6 @@
 // The recent runs of schedules.
 
+import { errorText } from "../shared/api.js";
 import { count, date, digits, duration, h, when } from "../shared/dom.js";
 import { fetchJobs } from "../shared/job-queries.js";
 import { stateLabel, toneOf } from "../shared/job-state.js";
@@ -107,7 +108,7 @@ export function skipNotice({ last, skipped_runs: skipped = [] }) {
   ];
   if (!last || last.outcome === "submitted" || last.slot_at === latest?.slot_at) return notices;
 
-  const reason = last.error?.message ?? SKIP_REASONS[last.outcome];
+  const reason = last.error ? errorText(last.error) : SKIP_REASONS[last.outcome];
   const style = last.error ? "p.error-text" : "p.warning-text";
   return [h(style, {}, "Skipped ", when(last.slot_at), `: ${reason}`), ...notices];
 }

@@ -1,10 +1,15 @@
 // Requests to the node that served this page, and JSON whose numbers keep their digits.
 
+/** The message of an error of the API, with the page's name for the remedy of a drain. */
+export const errorText = ({ code, message }) =>
+  code === "drained" ? message.replace("wait for undrain", 'an administrator can select "Accept jobs" in the Cluster view') : message;
+
 /** The node answered that it will not do it. `code` is for programs, the message is for people. */
 export class Refusal extends Error {
   constructor(error, status) {
-    super(error?.message ?? `the server responded with status ${status}`);
+    super(error ? errorText(error) : `the server responded with status ${status}`);
     this.code = error?.code;
+    this.details = error?.details;
     this.status = status;
   }
 }

@@ -80,8 +80,41 @@ export async function confirm(question, verb, field, more) {
   return answer && field ? answer.value : Boolean(answer);
 }
 
+/** A command keeps pasted lines, which an `input` would join. Shift+Enter adds a line. */
+function submitOnEnter(event) {
+  if (event.key !== "Enter" || event.shiftKey || event.isComposing) return;
+  event.preventDefault();
+  event.target.form.requestSubmit();
+}
+
+/** Names the field of a refusal by its label instead of its name in the API. */
+function refusalText({ message, details: { field, cause, min, max } = {} }, fields) {
+  if (!field || !message.startsWith(`${field}: `)) return message;
+  const isTime = cause === "out_of_range" && field.endsWith("_ms");
+  const text = isTime ? `must be from ${duration(min)} to ${duration(max)}` : message.slice(field.length + 2);
+  const label = fields.find(({ name, apiName = name }) => apiName === field)?.label;
+  return label ? `${label}: ${text}` : message;
+}
+
+const TYPING_PAUSE_MS = 200;
+/** Returns a function that shows in `place` what `explain` makes of the values, once the user has stopped typing. */
+function explainer(explain, place, fields) {
+  let latest = 0;
+  return values => {
+    clearTimeout(latest);
+    place.ariaBusy = "true";
+    const own = latest = setTimeout(async () => {
+      const content = await (async () => explain(values))().catch(error => h("span.error-text", {}, refusalText(error, fields)));
+      if (own !== latest) return;
+      place.replaceChildren(h("div", {}, content));
+      place.ariaBusy = null;
+    }, TYPING_PAUSE_MS);
+  };
+}
+
 function input({ value = "", hint, secret, choices, type }) {
   if (choices) return h("select", {}, Object.entries(choices).map(([name, text]) => h("option", { value: name, selected: name === String(value) }, text)));
+  if (type === "command") return h("textarea", { value, placeholder: hint, rows: "1", onkeydown: submitOnEnter });
   const tag = type === "textarea" || /[\r\n]/.test(value) ? "textarea" : "input";
   return h(tag, { value: String(value ?? ""), placeholder: hint, autocomplete: secret ? "current-password" : "off", type: secret ? "password" : type });
 }
@@ -89,30 +122,43 @@ function input({ value = "", hint, secret, choices, type }) {
 /**
  * Asks for several things. Resolves to their values by name, or to false. If `run` fails, the refusal is shown and what was typed stays.
  * A value that nobody touched comes back as it was given, even if an input changes its line breaks. Enter does what the coloured button
- * says, except where something is destroyed. `about` stands below the question.
+ * says, except where something is destroyed. `about` stands below the question. Given all values, a field's `explain` resolves to what its
+ * value means, and `isShown` says whether the field applies.
  */
 export function form(question, verb, fields, run = () => {}, { destroys = false, about } = {}) {
   const given = fields.map(({ value }) => String(value ?? "")), refused = problem(), inputs = fields.map(input);
   const untouched = inputs.map(input => input.value);
   const labels = fields.map(({ label }, at) => h("label", {}, label, " ", inputs[at]));
+  const meanings = fields.map(({ explain }) => explain && h("div.meaning", { "aria-live": "polite" }));
+  const explainers = fields.map(({ explain }, at) => explain && explainer(explain, meanings[at], fields));
+  const read = () => Object.fromEntries(fields.map(({ name }, at) => [name, inputs[at].value === untouched[at] ? given[at] || untouched[at] : inputs[at].value]));
+  const update = () => {
+    const values = read();
+    fields.forEach(({ isShown }, at) => {
+      labels[at].hidden = isShown?.(values) === false;
+      if (meanings[at]) meanings[at].hidden = labels[at].hidden;
+      if (!labels[at].hidden) explainers[at]?.(values);
+    });
+  };
   const done = async event => {
     event.preventDefault();
     // A disabled button would lose the focus.
     if (yes.ariaDisabled) return;
     yes.ariaDisabled = "true";
-    const values = Object.fromEntries(fields.map(({ name }, at) => [name, inputs[at].value === untouched[at] ? given[at] || untouched[at] : inputs[at].value]));
+    const values = read();
     try {
       await run(values);
       dialog.answer = values;
       dialog.close();
     } catch (error) {
-      refused.say(error.message);
+      refused.say(refusalText(error, fields));
       yes.ariaDisabled = null;
     }
   };
   const yes = h(destroys ? "button.main.bad" : "button.main", {}, verb), no = h("button", { type: "button", onclick: () => dialog.close() }, "Back");
-  const dialog = h("dialog", { "aria-label": question }, h("form", { onsubmit: done }, h("p.question", {}, question), about && h("div.about", {}, about), labels, refused, h("p.buttons", {}, yes, no)));
+  const dialog = h("dialog", { "aria-label": question }, h("form", { onsubmit: done, oninput: update }, h("p.question", {}, question), about && h("div.about", {}, about), labels.map((label, at) => [label, meanings[at]]), refused, h("p.buttons", {}, yes, no)));
   if (!document.querySelector("dialog[open]")) forgetUnansweredWrites();
+  update();
   document.body.append(dialog);
   dialog.showModal();
   (inputs[0] ?? (destroys ? no : yes)).focus();

@@ -2,6 +2,9 @@
 
 import { ask, isOutage, Refusal } from "./api.js";
 import { pollCluster, reportMembers, servingNode, snapshots } from "../cluster/cluster-state.js";
+import { unresponsiveText } from "../workers/worker-status.js";
+import { QueryCache } from "./cache.js";
+import { digits } from "./dom.js";
 import { href, queueHref } from "./routes.js";
 
 /** @typedef {import("../../../../clients/typescript/src/schemas.js").Health} Health */
@@ -18,6 +21,8 @@ import { href, queueHref } from "./routes.js";
 /** @type {HealthReport} */
 export let latest = { text: "", problems: [] };
 let lastRequestAt = 0;
+/** @type {QueryCache<RegisteredWorker[]>} */
+const workerCache = new QueryCache();
 
 /** Updates `latest`, and announces the result with the event `health`. Never fails. */
 export async function health() {
@@ -29,7 +34,10 @@ export async function health() {
     /** @type {Health} */
     const { text, problems, members } = await ask("/v1/health");
     if (requestAt >= lastRequestAt) reportMembers(term, members);
-    report = { text, members, problems: problems.map(withLinks) };
+    // Without a leader, no worker can send a heartbeat.
+    const hasLeader = problems.every(({ code }) => code !== "no_leader");
+    const workers = hasLeader ? await unresponsiveWorkers().catch(() => []) : [];
+    report = { text, members, problems: [...problems.map(withLinks), ...workers] };
   } catch (error) {
     report = failedCheck(error);
   }
@@ -38,6 +46,26 @@ export async function health() {
   lastRequestAt = requestAt;
   latest = report;
   dispatchEvent(new Event("health"));
+}
+
+/** Returns whether the node that responds has no leader, but knows that other members have one. */
+export function isCutOff() {
+  return latest.problems.some(({ code, node }) => code === "no_leader" && node !== undefined);
+}
+
+/**
+ * A registration outlasts several heartbeats, and the node reports a worker only after that.
+ * @returns {Promise<HealthProblem[]>}
+ */
+async function unresponsiveWorkers() {
+  const load = () => /** @type {Promise<WorkerList>} */ (ask("/v1/workers", "GET", undefined, { isLocal: true }));
+  const late = await workerCache.get("", async () =>
+    (await load()).workers.filter((worker) => !worker.silent && unresponsiveText(worker)),
+  );
+  if (late.length === 0) return [];
+
+  const subject = late.length === 1 ? `Worker ${late[0].id} is` : `${digits(late.length)} workers are`;
+  return [{ code: "worker_unresponsive", level: "warning", text: `${subject} unresponsive.`, href: href("workers") }];
 }
 
 /**

@@ -4,11 +4,14 @@ import { ask } from "../shared/api.js";
 import { button, capitalize, elementById } from "../shared/controls.js";
 import { h, refreshSoon } from "../shared/dom.js";
 import { health } from "../shared/health.js";
+import { readPreference, writePreference } from "./preferences.js";
 import { setToken } from "../shared/permissions.js";
 import { render } from "../shared/render.js";
 
 /** @typedef {import("../../../../clients/typescript/src/schemas.js").Auth} Auth */
 /** @typedef {{ message: string, details?: { reason?: string }, sentAt: number }} Rejection */
+
+const LOGOUT_RETRY_MS = 1000;
 
 /** @type {HTMLDialogElement | null} */
 let loginDialog = null;
@@ -83,6 +86,16 @@ export function showLogin(rejection) {
       ),
     )
   );
+  lock(dialog);
+}
+
+/** Completes a logout that could not reach the node, even if the page has been closed since. */
+export async function finishPendingLogout() {
+  if (readPreference("logging-out")) await logOut();
+}
+
+/** @param {HTMLDialogElement} dialog */
+function lock(dialog) {
   // Not every browser supports `closedby`.
   dialog.onclose = () => dialog === loginDialog && dialog.showModal();
   loginDialog = dialog;
@@ -103,8 +116,29 @@ async function logIn(token) {
   await health();
 }
 
+/** Only a node can remove the cookie, so the page stays locked until it has reached one. */
 async function logOut() {
-  await ask("/v1/session", "DELETE");
+  writePreference("logging-out", "true");
+  const status = h("p.dim", { role: "status" });
+  const properties = { "aria-label": "Logging out", closedby: "none" };
+  lock(/** @type {HTMLDialogElement} */ (h("dialog.login", properties, h("h1", {}, "Logging out"), status)));
+  elementById("main").replaceChildren();
+
+  for (;;) {
+    try {
+      await ask("/v1/session", "DELETE");
+      break;
+    } catch {
+      render(
+        status,
+        `Cannot reach ${location.host}. The logout completes when it responds, even if you close this page and return later. `,
+        "Until then, this browser still holds your token. To remove it now, clear this site's cookies.",
+      );
+      await new Promise((resolve) => setTimeout(resolve, LOGOUT_RETRY_MS));
+    }
+  }
+
+  writePreference("logging-out", "");
   // Reloading removes all of the user's data from the page.
   location.reload();
 }

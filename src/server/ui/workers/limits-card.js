@@ -2,9 +2,10 @@
 
 import { now } from "../shared/api.js";
 import { button, card, joined, meter, searchField } from "../shared/controls.js";
-import { coming, digits, form, h, typed } from "../shared/dom.js";
+import { coming, digits, form, h } from "../shared/dom.js";
 import { guarded } from "../shared/permissions.js";
-import { change, milliseconds } from "../shared/settings.js";
+import { change } from "../shared/settings.js";
+import { countField, durationField, parseCount, parseDuration } from "../shared/typed-values.js";
 
 /** There can be a group for each customer. Blocked groups and the groups with the most running jobs come first. */
 const MAX_LIMITS = 100;
@@ -75,47 +76,46 @@ function limitRow(limit) {
 /** @param {Partial<Limit>} limit */
 function limitFields({ max, rate }) {
   return [
-    { name: "max", label: "Maximum number of running jobs (empty for no limit)", value: max ?? "" },
-    { name: "rate", label: "Rate, such as 5/s or 100/m (empty for no limit)", value: rate ?? "" },
+    countField({ name: "max", label: "Maximum number of running jobs", hint: "No limit", value: max ?? "" }),
+    { name: "rate", label: "Rate", hint: "No limit, or a rate such as 5/s or 100/m", value: rate ?? "" },
   ];
 }
 
 function createLimit() {
   const fields = [{ name: "name", label: "Name", hint: "database" }, ...limitFields({})];
-  return form("New limit", "Create limit", fields, (values) => {
+  return form("New limit", "Create limit", fields, async (values) => {
     if (!values.name.trim()) throw new Error("invalid name: expected the name of a limit group");
     if (!values.max.trim() && !values.rate.trim()) throw new Error("invalid limit: expected a maximum or a rate");
-    return saveChanges(values.name.trim(), {}, values);
+    await save(values.name.trim(), { ...(await changedSettings({}, values)), if_absent: true });
   });
 }
 
 /** @param {Limit} limit */
 function editLimit(limit) {
-  const delay = { name: "delay", label: "Delay all jobs for a duration, such as 30 s (0 s ends a delay)" };
-  return form(`Edit the limit ${limit.name}`, "Save", [...limitFields(limit), delay], (values) =>
-    saveChanges(limit.name, limit, values),
-  );
+  const hint = "Such as 30s. 0 ends a delay.";
+  const delay = durationField({ name: "delay", apiName: "delay_ms", label: "Delay all jobs for", hint });
+  return form(`Edit the limit ${limit.name}`, "Save", [...limitFields(limit), delay], async (values) => {
+    const changes = await changedSettings(limit, values);
+    if (Object.keys(changes).length > 0) await save(limit.name, changes);
+  });
 }
 
 /**
- * Sends only the changed settings, because a cluster that is being upgraded rejects rates and delays.
- * @param {string} name
  * @param {Partial<Limit>} before
  * @param {Record<string, string>} values
  */
-async function saveChanges(name, before, { max, rate, delay = "" }) {
-  const changes = {
-    ...(max.trim() !== String(before.max ?? "") && { max: max.trim() ? typed(max) : null }),
+async function changedSettings(before, { max, rate, delay = "" }) {
+  return {
+    ...(max.trim() !== String(before.max ?? "") && { max: max.trim() ? await parseCount(max) : null }),
     ...(rate.trim() !== (before.rate ?? "") && { rate: rate.trim() || null }),
-    ...(delay.trim() && { delay_ms: parseDelay(delay) }),
+    ...(delay.trim() && { delay_ms: await parseDuration(delay) }),
   };
-  if (Object.keys(changes).length > 0) await change(`/v1/limits/${encodeURIComponent(name)}`, "PUT", changes)();
 }
 
-/** @param {string} text */
-function parseDelay(text) {
-  const delayMs = text.trim() === "0" ? 0 : milliseconds(text);
-  if (typeof delayMs !== "number")
-    throw new Error(`invalid delay '${text}': expected a duration such as 30 s or 5 min`);
-  return delayMs;
+/**
+ * @param {string} name
+ * @param {object} settings
+ */
+function save(name, settings) {
+  return change(`/v1/limits/${encodeURIComponent(name)}`, "PUT", settings)();
 }

@@ -45,7 +45,12 @@ export function workerCard(worker, { title, queues, jobs, shownJobs, isDisabled,
       "header",
       {},
       h("h2.truncate", {}, icon("workers"), title),
-      h("div.actions", {}, workerBadge(worker, isDisabled), worker.silent ? evictButton(worker) : pauseButton(worker)),
+      h(
+        "div.actions",
+        {},
+        workerBadge(worker, isDisabled),
+        unresponsiveText(worker) ? evictButton(worker) : pauseButton(worker),
+      ),
     ),
     h(
       "div.worker-facts",

@@ -4,13 +4,17 @@ import { button } from "../shared/controls.js";
 import { confirm, count, h } from "../shared/dom.js";
 import { guarded } from "../shared/permissions.js";
 import { change } from "../shared/settings.js";
+import { unresponsiveText } from "./worker-status.js";
 
 /**
- * Returns `null` while the cluster presumes that the worker is alive, unless an earlier process left jobs behind.
+ * Returns `null` while the worker sends heartbeats, unless an earlier process left jobs behind.
  * @param {RegisteredWorker} worker
  */
-export function evictButton({ id, held, silent, abandoned_jobs: abandoned }) {
-  if (!silent && !abandoned) return null;
+export function evictButton(worker) {
+  const { id, held, silent, abandoned_jobs: abandoned } = worker;
+  if (!unresponsiveText(worker) && !abandoned) return null;
+  // The cluster presumes that a worker is alive until its registration expires.
+  const force = !silent && !abandoned;
 
   const holder = abandoned ? "earlier process" : "worker";
   const label = `Evict ${holder}`;
@@ -24,7 +28,7 @@ export function evictButton({ id, held, silent, abandoned_jobs: abandoned }) {
       `If the ${holder} is only disconnected, a job can run twice at the same time.`,
     );
     if (await confirm(question, label, null, { destroys: true, about }))
-      await change(`/v1/workers/${encodeURIComponent(id)}/evict`, "POST", {})();
+      await change(`/v1/workers/${encodeURIComponent(id)}/evict`, "POST", { force })();
   };
   return guarded(button(label, evict, { kind: "danger" }), "administer");
 }

@@ -3,7 +3,7 @@
 import { ask } from "../shared/api.js";
 import { QueryCache } from "../shared/cache.js";
 import { button, card, pageHeader } from "../shared/controls.js";
-import { confirm, count, digits, form, h, typed } from "../shared/dom.js";
+import { confirm, count, digits, form, h } from "../shared/dom.js";
 import { latest } from "../shared/health.js";
 import { fetchJobs, idsOf, scanJobs } from "../shared/job-queries.js";
 import { sum } from "../shared/job-state.js";
@@ -12,6 +12,7 @@ import { guarded } from "../shared/permissions.js";
 import { render } from "../shared/render.js";
 import { RUNNING_FIELDS } from "../shared/running-jobs.js";
 import { change } from "../shared/settings.js";
+import { countField, parseCount } from "../shared/typed-values.js";
 import { MAX_JOBS_PER_WORKER, workerCard } from "./worker-card.js";
 import { reportedQueues, unresponsiveText } from "./worker-status.js";
 
@@ -122,11 +123,11 @@ function poolControls(pool, { leader, members }) {
   /** @type {(settings: object) => Promise<unknown>} */
   const save = (settings) => change("/v1/pool", "PUT", settings)();
   const fields = [
-    { name: "size", label: "Slots", value: pool.size },
+    countField({ name: "size", label: "Slots", value: pool.size }),
     { name: "queues", label: "Queues, separated by commas", value: pool.queues.join(", ") },
   ];
   const configure = () =>
-    form("Configure the built-in pool", "Save", fields, ({ size, queues }) => {
+    form("Configure the built-in pool", "Save", fields, async ({ size, queues }) => {
       // A token may see only some of the queues, so an unchanged list must not be saved.
       const names =
         queues === fields[1].value
@@ -135,7 +136,7 @@ function poolControls(pool, { leader, members }) {
               .split(",")
               .map((name) => name.trim())
               .filter(Boolean);
-      return save({ size: typed(size), queues: names });
+      return save({ size: size === String(pool.size) ? undefined : await parseCount(size), queues: names });
     });
   const disable = async () => {
     const about = h("p", {}, "Running jobs continue, but the built-in pool starts no new jobs.");
