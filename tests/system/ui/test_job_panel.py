@@ -197,7 +197,7 @@ def test_show_job_with_named_resources_lists_and_edits_them(page: Page, node: No
     page.click(".panel button", "Edit resources")
     page.fill_dialog("Resource license", "0")
     page.fill_dialog("GPUs", "1.5\n")
-    page.see("dialog [role=alert]", "gpu")
+    page.see("dialog [role=alert]", "GPUs: expected")
 
     page.fill_dialog("GPUs", "2\n")
     page.expect(lambda: node.field("resources", job), [{"gpu": 2}])

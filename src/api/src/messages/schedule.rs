@@ -16,6 +16,8 @@ use serde_json::value::RawValue;
 
 use super::{schedule_runs::ScheduleRunView, submit::encode_environment};
 #[cfg(test)]
+use crate::endpoints::EditRequest;
+#[cfg(test)]
 use crate::openapi::schema;
 use crate::{
     Patch,
@@ -92,7 +94,7 @@ pub struct ScheduleEditRequest {
     pub whole_run: bool,
     /// Changes to the job's spec, as in an edit of a job.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(with = "Option<crate::endpoints::EditRequest>"))]
+    #[cfg_attr(test, schemars(with = "Option<EditRequest>"))]
     pub spec: Option<Box<RawValue>>,
 }
 
