@@ -105,8 +105,10 @@ impl Filter {
         let field = name.split('.').next().unwrap_or_default();
         let known = field_names();
 
-        // As words, `prority = 3` would silently find nothing.
-        known.contains(&field) || (rest.starts_with(' ') && near(field, &known).is_some())
+        // As words, `prority = 3` and `accuracy > 0.9` would silently find nothing.
+        let bound = rest.trim_start().strip_prefix(['<', '>']).map(|bound| bound.trim_start_matches('='));
+        let has_bound = bound.and_then(|bound| bound.split_whitespace().next()?.parse::<f64>().ok()).is_some();
+        known.contains(&field) || has_bound || (rest.starts_with(' ') && near(field, &known).is_some())
     }
 
     /// The fields that the filter needs.
@@ -167,9 +169,10 @@ fn unknown_field_message(name: &str) -> String {
         return "cannot filter by `command`: use title, or use ops.args.argv or ops.args.shell, as in title =~ \"sort\""
             .to_owned();
     }
+    let own_values = format!("try result.{name}, params.{name}, args.{name} or meta.{name}");
     let hint = match near(name, &field_names()) {
-        Some(suggestion) => format!("did you mean {suggestion}?"),
-        None => format!("try args.{name}, params.{name} or meta.{name}, or a field such as state, queue or title"),
+        Some(suggestion) => format!("{own_values}, or did you mean {suggestion}?"),
+        None => format!("{own_values}, or a field such as state, queue or title"),
     };
     format!("`{name}` is no field of a job; {hint}")
 }
@@ -493,7 +496,7 @@ mod tests {
 
     #[test]
     fn search_is_a_filter_only_if_it_compares_a_field() {
-        for text in ["result.loss<0.5", "not (args.to = x)", "state in (failed)", "state =", "prority = 3"] {
+        for text in ["result.loss<0.5", "not (args.to = x)", "state in (failed)", "state =", "prority = 3", "f1>=0.9"] {
             assert!(Filter::is_meant_by(text), "{text}");
         }
         for text in ["DAY=1 ./load", "name in use", "state", "--queue=etl", "sort < input", "not found", ""] {
@@ -520,7 +523,8 @@ mod tests {
             ("queue = a queue = b", "at character 11: extra text"),
             ("queue = a and", "at character 14: expected a comparison"),
             ("colour = red", "`colour` is no field of a job"),
-            ("order = 7", "try args.order, params.order or meta.order"),
+            ("order = 7", "try result.order, params.order, args.order or meta.order"),
+            ("loss < 0.5", "try result.loss"),
             ("command = ls", "use ops.args.argv or ops.args.shell"),
             ("prority = 3", "did you mean `priority`?"),
             ("name =~ \"(\"", "invalid regular expression"),

@@ -12,8 +12,11 @@ use crate::spec::{exec_args::ExecArgs, op_args::command_of};
 #[derive(Clone, Debug)]
 pub struct Words(Vec<Regex>);
 
-/// More words make a search slow, and never find more.
-const WORDS_MAX: usize = 10;
+/// Enough for a pasted command. More words make a search slow.
+const WORDS_MAX: usize = 100;
+/// A phrase in quotes, or a word. Quotes within a word, as in `"id":7`, are part of the word.
+static TERM: LazyLock<Regex> =
+    LazyLock::new(|| Regex::new(r#"(?:"([^"]+)"|'([^']+)'|(\S+))(?:\s|$)"#).expect("the pattern is valid"));
 const UUID: &str = "[[:xdigit:]]{8}(-[[:xdigit:]]{4}){3}-[[:xdigit:]]{12}";
 /// Programs generate keys and `meta`, so the rest of a token with a digest, such as a prefix, is generated too.
 static IDS_IN_METADATA: LazyLock<GeneratedIds> =
@@ -29,13 +32,17 @@ struct GeneratedIds {
 }
 
 impl Words {
-    /// Splits the text at whitespace. Matching is case-insensitive.
+    /// Splits the text at whitespace outside quotes. Matching is case-insensitive.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let words: Vec<&str> = text.split_whitespace().collect();
+        let terms = TERM.captures_iter(text).map(|term| term.extract::<1>().1[0]);
+        let words: Vec<&str> = terms.filter(|term| !term.trim().is_empty()).collect();
         if words.is_empty() || words.len() > WORDS_MAX {
             return Err(format!("expected 1 to {WORDS_MAX} words"));
         }
-        let literal = |word: &&str| RegexBuilder::new(&regex::escape(word)).case_insensitive(true).build();
+        let literal = |phrase: &&str| {
+            let parts: Vec<String> = phrase.split_whitespace().map(regex::escape).collect();
+            RegexBuilder::new(&parts.join(r"\s+")).case_insensitive(true).build()
+        };
         words.iter().map(literal).collect::<Result<_, _>>().map(Self).map_err(|error| error.to_string())
     }
 
@@ -87,7 +94,7 @@ fn labels(spec: &Spec) -> impl Iterator<Item = &str> {
 fn input(op: &OpSpec) -> Vec<Cow<'_, str>> {
     if let Some(ExecArgs { argv, shell, cwd, stdin_file, stdout_file, stderr_file, .. }) = command_of(op) {
         let others = [shell, cwd, stdin_file, stdout_file, stderr_file].into_iter().flatten();
-        return argv.into_iter().flatten().chain(others).map(Cow::Owned).collect();
+        return argv.map(|words| words.join(" ")).into_iter().chain(others).map(Cow::Owned).collect();
     }
 
     match &op.payload {
@@ -199,6 +206,9 @@ mod tests {
         assert!(fit("a\"b etl"));
         assert!(fit("./load"));
         assert!(fit("exec"));
+        assert!(fit("\"./load  --day\" 'etl'"));
+        assert!(fit(&"load ".repeat(11)));
+        assert!(!fit("\"--day ./load\""));
 
         let words = Words::parse("nightly refused").expect("the search is valid");
         assert!(!words.fit(&spec));
@@ -209,6 +219,6 @@ mod tests {
         assert!(!fit("SECRET"));
         assert!(!fit("l.ad"));
         assert!(Words::parse("  ").is_err());
-        assert!(Words::parse(&"a ".repeat(11)).is_err());
+        assert!(Words::parse(&"a ".repeat(WORDS_MAX + 1)).is_err());
     }
 }

@@ -36,10 +36,13 @@ pub struct BulkRequest {
     /// Only counts the jobs.
     #[serde(default)]
     pub dry_run: bool,
+    /// Makes a dry run also return `ids` and `first_rejection`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub list_ids: bool,
 }
 
 /// The fields that belong to the bulk request itself rather than to its action.
-const FIELDS: [&str; 5] = ["do", "select", "limit", "after", "dry_run"];
+const FIELDS: [&str; 6] = ["do", "select", "limit", "after", "dry_run", "list_ids"];
 
 /// Decodes a bulk request. The action's fields can be inside `do` or at the top level, as in
 /// `{"do": "cancel", "kill": true, "select": {...}}`.
@@ -253,6 +256,12 @@ pub struct BulkAnswer {
     /// For a dry run: the number of selected jobs for which the action would be rejected. Omitted if 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub would_refuse: Option<u64>,
+    /// For a dry run with `list_ids`: the selected jobs for which the action would not be rejected. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ids: Vec<JobId>,
+    /// For a dry run with `list_ids`: the message of the first rejection. Omitted if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_rejection: Option<String>,
 }
 
 /// The results of a bulk action.

@@ -77,6 +77,8 @@ pub struct FailureVariant {
     pub count: u64,
     /// The text that their error lines share, with `#` for each part that varies.
     pub text: String,
+    /// A filter expression that narrows the group's `select` to these jobs.
+    pub filter: String,
 }
 
 /// Selects the jobs of a failure group in `POST /v1/jobs/bulk` and `GET /v1/jobs`.

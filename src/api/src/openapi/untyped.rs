@@ -94,6 +94,10 @@ pub struct SubmitRefusal {
 pub struct Selection {
     /// Job IDs, as numbers or as a comma-separated string.
     ids: Option<SelectedIds>,
+    /// Like `ids`, but the action skips the same jobs as in a selection by conditions.
+    among: Option<SelectedIds>,
+    /// `batch`, `current` or `all`, as in a list request.
+    members: Option<String>,
     /// One state or several.
     state: Option<SelectedStates>,
     /// Sweep indexes, as numbers or as a string such as `1-5,7`.

@@ -198,8 +198,14 @@ impl Backend {
             ("ids".to_owned(), ids.join(",").into()),
             ("status".to_owned(), JobStatus::join(state.statuses()).into()),
         ]);
-        let request =
-            BulkRequest { act: BulkDo::Verb("kick".to_owned()), select, limit: None, after: None, dry_run: false };
+        let request = BulkRequest {
+            act: BulkDo::Verb("kick".to_owned()),
+            select,
+            limit: None,
+            after: None,
+            dry_run: false,
+            list_ids: false,
+        };
         Ok(self.request(ChangeJobs).body(&request).send().await?.counts.changed)
     }
 

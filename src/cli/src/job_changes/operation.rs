@@ -58,7 +58,7 @@ impl Operation {
             _ => json!(self),
         };
         let Value::Object(action) = action else { unreachable!("a tagged enum serializes as an object") };
-        BulkRequest { act: BulkDo::With(action), select, limit: None, after: None, dry_run: false }
+        BulkRequest { act: BulkDo::With(action), select, limit: None, after: None, dry_run: false, list_ids: false }
     }
 
     /// Applies the operation to one job. Panics if the operation is [bulk-only](Self::is_bulk_only).

@@ -84,8 +84,14 @@ async fn delete_all(context: &CliContext, requests: &RequestFactory) -> Result<(
     let progress = context.output.progress(None, "deleted");
     for queue in [&requests.queue, &requests.idle_queue] {
         let select = Map::from_iter([("queue".to_owned(), queue.as_str().into())]);
-        let request =
-            BulkRequest { act: BulkDo::Verb("delete".to_owned()), select, limit: None, after: None, dry_run: false };
+        let request = BulkRequest {
+            act: BulkDo::Verb("delete".to_owned()),
+            select,
+            limit: None,
+            after: None,
+            dry_run: false,
+            list_ids: false,
+        };
         let deleted = async |done: BulkAnswer| {
             progress.inc(done.changed);
             Ok(())

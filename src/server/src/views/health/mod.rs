@@ -18,7 +18,13 @@ use std::{cmp::Ordering, sync::Arc};
 use raftq_api::{HealthLevel, HealthProblemView, HealthResponse, NoticeView, PoolView};
 use raftq_core::{State, rows::StartFailureStreak};
 use raftq_raft::{DiskState, LeaderInfo, MemberStatus, RaftStatus};
-use raftq_types::{command::panic_record::PanicRecord, ids::WallMs, job::Job, limits::TOKENS_MAX, settings::Drain};
+use raftq_types::{
+    command::panic_record::PanicRecord,
+    ids::WallMs,
+    job::{Job, Status as JobStatus},
+    limits::TOKENS_MAX,
+    settings::Drain,
+};
 
 use super::{
     cluster::{self, clock_skew},
@@ -244,7 +250,7 @@ fn queue_problems(state: &State, now: WallMs, scope: Option<&ReadScope>) -> Vec<
     if let Some(text) = exec_disabled::pool_warning(state) {
         problems.push(HealthProblemView::warning("commands", text.to_owned()));
     }
-    problems.extend(failed_jobs_problem(state));
+    problems.extend(failed_jobs_problem(state, is_visible));
     problems
 }
 
@@ -268,8 +274,10 @@ fn token_limit_problem(state: &State, now: WallMs) -> Option<HealthProblemView> 
     Some(HealthProblemView::warning("tokens", text))
 }
 
-fn failed_jobs_problem(state: &State) -> Option<HealthProblemView> {
-    let text = match state.failed_count() {
+fn failed_jobs_problem(state: &State, is_visible: impl Fn(&str) -> bool) -> Option<HealthProblemView> {
+    let queues = state.queues().filter(|(name, _)| is_visible(name));
+    let failed = queues.map(|(name, counts)| counts[JobStatus::Buried as usize] - state.on_hold_count(name));
+    let text = match failed.sum::<usize>() {
         0 => return None,
         1 => "1 job failed. Retry or cancel it.".to_owned(),
         failed => format!("{failed} jobs failed. Retry or cancel them."),
@@ -371,10 +379,7 @@ fn to_sentence(explanation: &str) -> String {
 #[cfg(test)]
 mod tests {
     use raftq_raft::{MemberStatus, RaftRole};
-    use raftq_types::{
-        command::{Command, PoolChange},
-        job::Status as JobStatus,
-    };
+    use raftq_types::command::{Command, PoolChange};
     use serde_json::json;
 
     use super::*;

@@ -123,12 +123,17 @@ fn around_plain_words(message: &str) -> Vec<(&str, &str)> {
 
 /// Returns a regular expression for the lines of a cause.
 pub fn line_pattern(cause: &str) -> String {
-    expand_masks(cause, str::to_owned)
+    expand_masks(cause, |_, part| part.to_owned())
+}
+
+/// Like [`line_pattern`], for the lines in which the mask with this number stands for `value`.
+pub fn variant_pattern(cause: &str, mask: usize, value: &str) -> String {
+    expand_masks(cause, |number, part| if number == mask { regex::escape(value) } else { part.to_owned() })
 }
 
 /// Like [`line_pattern`], with a capture group for each mask.
 pub fn capturing_pattern(cause: &str) -> String {
-    expand_masks(cause, |part| format!("({part})"))
+    expand_masks(cause, |_, part| format!("({part})"))
 }
 
 pub fn is_mask(letter: char) -> bool {
@@ -146,8 +151,13 @@ fn masked_pattern(letter: char) -> Option<&'static str> {
     }
 }
 
-fn expand_masks(cause: &str, wrap: fn(&str) -> String) -> String {
-    let unmask = |letter: char| masked_pattern(letter).map_or_else(|| regex::escape(&letter.to_string()), wrap);
+fn expand_masks(cause: &str, expand: impl Fn(usize, &str) -> String) -> String {
+    let mut masks = 0;
+    let unmask = |letter: char| {
+        let Some(part) = masked_pattern(letter) else { return regex::escape(&letter.to_string()) };
+        masks += 1;
+        expand(masks - 1, part)
+    };
     let escaped: String = cause.chars().map(unmask).collect();
     let end = if cause.chars().count() < LINE_CHARS_MAX { "$" } else { "" };
     format!("^{escaped}{end}")

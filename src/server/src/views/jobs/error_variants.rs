@@ -8,7 +8,10 @@ use std::{cmp::Reverse, collections::BTreeMap};
 use raftq_api::FailureVariant;
 use regex::Regex;
 
-use super::error_causes::{capturing_pattern, is_mask, shorten};
+use super::{
+    error_causes::{capturing_pattern, is_mask, shorten, variant_pattern},
+    failures::quoted,
+};
 
 const VARIANTS_MAX: usize = 3;
 const VARYING_PART: &str = "#";
@@ -37,8 +40,9 @@ impl ErrorVariants {
             lines.iter().map(|line| parts_of(pattern.as_ref(), line).unwrap_or_else(unknown_parts)).collect();
 
         // The part with the fewest values is the most likely to distinguish two causes, whereas IDs have many.
-        let splits = (0..mask_count).map(|position| split_by_part(&lines, position));
-        let mut variants = splits.filter(|split| split.len() > 1).min_by_key(Vec::len).unwrap_or_default();
+        let splits = (0..mask_count).map(|position| (position, split_by_part(&lines, position)));
+        let smallest = splits.filter(|(_, split)| split.len() > 1).min_by_key(|(_, split)| split.len());
+        let (position, mut variants) = smallest.unwrap_or_default();
         variants.sort_by_key(|lines| Reverse(lines.len()));
 
         // If every line has its own value, a few arbitrary lines would add nothing to the common text.
@@ -48,7 +52,11 @@ impl ErrorVariants {
 
         Self {
             common_text: shared_text(cause, &Vec::from_iter(&lines)),
-            variants: variants.iter().take(VARIANTS_MAX).map(|lines| describe_variant(cause, lines)).collect(),
+            variants: variants
+                .iter()
+                .take(VARIANTS_MAX)
+                .map(|lines| describe_variant(cause, position, lines))
+                .collect(),
         }
     }
 }
@@ -65,10 +73,12 @@ fn split_by_part<'a>(lines: &'a [Parts<'a>], position: usize) -> Vec<Vec<&'a Par
     by_value.into_values().collect()
 }
 
-fn describe_variant(cause: &str, lines: &[&Parts<'_>]) -> FailureVariant {
+/// The lines agree in the part at `position`.
+fn describe_variant(cause: &str, position: usize, lines: &[&Parts<'_>]) -> FailureVariant {
     let mut variant = FailureVariant::default();
     variant.count = lines.len() as u64;
     variant.text = shared_text(cause, lines);
+    variant.filter = format!("error_line =~ {}", quoted(&variant_pattern(cause, position, lines[0][position])));
     variant
 }
 

@@ -326,10 +326,13 @@ impl<'a> FailureGroup<'a> {
     }
 }
 
-/// Builds the `filter` expression that selects a group's jobs. In a filter string, only quotes and backslashes need
-/// escaping.
+/// In a filter string, only quotes and backslashes need escaping.
+pub fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
+}
+
+/// Builds the `filter` expression that selects a group's jobs.
 fn group_filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line: Option<&str>) -> String {
-    let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let code = exit_code.map_or_else(|| "null".to_owned(), |code| code.to_string());
     let line = match (line, signal) {
         (None, Some(signal)) => format!("error_line = {}", quoted(signal)),

@@ -22,7 +22,7 @@ use raftq_types::{
     job::{FinalStatuses, Job, JobRef, JobState, Spec, Status},
 };
 
-use super::{dependents::waiters_of, read};
+use super::{dependents::waiters_of, read, select::latest_job};
 use crate::views::read_scope::ReadScope;
 
 const JOBS_MAX: usize = 300;
@@ -239,9 +239,17 @@ impl GraphSearch<'_> {
         }
         JobGraph {
             truncated: self.truncated || edges.len() > EDGES_MAX,
-            jobs: jobs.values().map(describe_job).collect(),
+            jobs: jobs.values().map(|parts| describe_job(parts, self.continuation(&parts.job).as_ref())).collect(),
             edges: edges.into_values().take(EDGES_MAX).collect(),
         }
+    }
+
+    /// Returns the latest job of a workflow that has continued. Its outcome is the one that the dependents receive.
+    fn continuation(&self, job: &Job) -> Option<Job> {
+        job.continued_as()?;
+        let latest = read::read_job(self.view, latest_job(self.view, job.id), &[]).value?.job;
+        let is_visible = self.scope.is_none_or(|scope| scope.includes_job(&*self.rows, latest.id, &latest.shape.queue));
+        is_visible.then_some(latest)
     }
 
     /// Returns those of `jobs` that a dependency refers to.
@@ -269,11 +277,12 @@ fn attention_rank(state: JobState) -> u8 {
     }
 }
 
-fn describe_job(parts: &JobParts) -> GraphJob {
+fn describe_job(parts: &JobParts, continuation: Option<&Job>) -> GraphJob {
+    let latest = continuation.unwrap_or(&parts.job);
     GraphJob {
         id: parts.job.id,
-        state: parts.job.state().into(),
-        status: parts.job.status().into(),
+        state: latest.state().into(),
+        status: latest.status().into(),
         title: parts.title().unwrap_or_default(),
         name: parts.spec.as_ref().and_then(|spec| spec.name.as_deref()).map(str::to_owned),
         queue: parts.job.shape.queue.to_string(),

@@ -151,11 +151,11 @@ pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field])
     }
 }
 
-/// Returns whether another job has taken over a failed or canceled job's place in a batch. A retry would do the work
-/// twice.
+/// Returns whether another job has taken over a failed or canceled job's place. A retry would do the work twice.
 pub fn is_superseded(rows: &dyn RowReader, job: &Job) -> bool {
     let is_unsuccessful = job.has_failed() || job.status() == Status::Canceled;
-    is_unsuccessful && read_memberships(rows, job.id).iter().any(|membership| membership.is_superseded(job))
+    let has_left_batch = || read_memberships(rows, job.id).iter().any(|membership| membership.is_superseded(job));
+    is_unsuccessful && (job.has_lost_place() || has_left_batch())
 }
 
 pub fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {

@@ -92,7 +92,13 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         Some(PerJobAction::Edit(_)) => bulk_edit::placeholder(),
         _ => request.act.command(Vec::new())?,
     };
-    call.leader_only().await?;
+    if request.list_ids && !request.dry_run {
+        return Err(ApiError::invalid("list_ids", "requires `dry_run`"));
+    }
+    // The node that serves the web UI lists the IDs itself, because the leader can run an older version.
+    if !request.list_ids {
+        call.leader_only().await?;
+    }
     let cursor = BulkCursor::parse(&request, &verb)?;
     let mut selection = BulkSelection::parse(&call, &request, &verb, cursor).await?;
     if matches!(per_job, Some(PerJobAction::RetryFrom(_))) {
@@ -225,6 +231,9 @@ impl BulkCall<'_> {
         }
 
         let verb = if self.per_job.is_none() { Some(self.request.act.command(Vec::new())?) } else { None };
+        if self.request.list_ids {
+            forecast.list_ids(&mut outcome.answer);
+        }
         forecast.report(self.call, verb, &mut outcome.answer).await
     }
 

@@ -43,7 +43,8 @@ impl BulkCursor {
 
         // A dry run would count some waiters twice.
         let takes_waiters_first = matches!(verb, Command::Cancel { .. }) && !request.dry_run;
-        let is_cancel_by_filter = takes_waiters_first && !request.select.contains_key("ids");
+        let is_cancel_by_filter =
+            takes_waiters_first && ["ids", "among"].iter().all(|list| !request.select.contains_key(*list));
         let is_delete = matches!(verb, Command::Delete { .. });
         let starts_at_newest =
             request.limit.is_none() && (is_delete || (is_cancel_by_filter && request.after.is_none()));

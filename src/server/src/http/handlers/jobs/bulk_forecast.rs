@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use raftq_api::BulkAnswer;
+use raftq_api::{BulkAnswer, ErrorBody};
 use raftq_core::DryRun;
 use raftq_raft::Consistency;
-use raftq_types::{command::Command, ids::JobId};
+use raftq_types::{command::Command, ids::JobId, refusal::Refusal};
 
 use super::cascade::Cascade;
 use crate::{
@@ -23,6 +23,7 @@ pub struct Forecast {
     accepted: Vec<JobId>,
     changed: u64,
     refused: u64,
+    first_refusal: Option<Refusal>,
     abandoned_workflows: u64,
 }
 
@@ -42,15 +43,25 @@ impl Forecast {
         (self.dry_run, results) = reader.await?;
 
         for result in results.into_iter().collect::<Result<Vec<_>, _>>()?.into_iter().flatten() {
-            let Ok(prediction) = result else {
-                self.refused += 1;
-                continue;
+            let prediction = match result {
+                Ok(prediction) => prediction,
+                Err(refusal) => {
+                    self.refused += 1;
+                    self.first_refusal.get_or_insert(refusal);
+                    continue;
+                }
             };
             self.accepted.push(prediction.job);
             self.changed += u64::from(prediction.changes_job);
             self.abandoned_workflows += u64::from(prediction.abandons_workflow);
         }
         Ok(())
+    }
+
+    pub fn list_ids(&self, response: &mut BulkAnswer) {
+        response.ids.clone_from(&self.accepted);
+        response.ids.sort_unstable();
+        response.first_rejection = self.first_refusal.as_ref().map(|refusal| ErrorBody::from(refusal).message);
     }
 
     /// Adds the totals to the response. `verb` is the action's command without any jobs, if it has one.

@@ -140,7 +140,7 @@ impl BulkSelection {
         if cursor.is_descending() && !cursor.takes_waiters_first {
             chunk = self.extend_to_older_dependents(call, cursor, chunk).await?;
         }
-        if chunk.next.is_none() && self.selection.can_skip_history() {
+        if chunk.next.is_none() && self.named.is_none() && self.selection.can_skip_history() {
             let view = call.view_at(Consistency::Local, chunk.index, call.context.deadline).await?;
             let selection = self.selection.clone();
             chunk

@@ -27,7 +27,7 @@ use crate::{
     },
     views::jobs::{
         list::{LIMIT_MAX, ListMode, ListRequest},
-        select::{IdCursor, JobSelector, MemberFilter, MemberScope, PriorityCursor, SelectorParams, parse_ids},
+        select::{IdCursor, JobSelector, PriorityCursor, SelectorParams, parse_ids},
     },
 };
 
@@ -47,15 +47,8 @@ pub async fn list(
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
 
-    let members = params.members.as_deref().map(MemberScope::parse).transpose()?;
-    if members.is_some_and(|scope| scope != MemberScope::Current) && params.group.is_none() {
-        return Err(ApiError::invalid("members", "requires `group`"));
-    }
     let requester = call.requester()?;
-    // Archiving never changes which jobs make up a batch.
-    let archived = params.archived.or(Some(members == Some(MemberScope::Batch)));
-    let mut request = call.with_times(|times| parse_query(JobListQuery { archived, ..params }, times))?;
-    request.selection.only_current = members.is_some() && request.selection.group.is_none();
+    let mut request = call.with_times(|times| parse_query(params, times))?;
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
 
@@ -74,17 +67,14 @@ pub async fn list(
         && request.selection.filter.is_none()
         && request.selection.words.is_none()
         && request.selection.group.is_none()
-        && members.is_none();
+        && request.selection.member_scope.is_none();
 
     loop {
         waiter.iter_mut().for_each(ListWaiter::mark_unchanged);
         let mut page_request = request.clone();
         let requester = requester.clone();
         let mut read = move || {
-            let selection = &mut page_request.selection;
-            selection.resolve_group(&view, &requester);
-            selection.members =
-                members.zip(selection.current_members()).map(|(scope, batch)| MemberFilter { scope, batch });
+            page_request.selection.resolve_group(&view, &requester);
             let page = page_request.execute(&view);
             if page.value.jobs.is_empty() {
                 return Ok(ControlFlow::Continue(page));
@@ -165,10 +155,12 @@ fn reject_ordering(params: &JobListQuery) -> Result<(), ApiError> {
 fn selector(params: JobListQuery, times: Times<'_>) -> Result<JobSelector, ApiError> {
     let params = SelectorParams {
         ids: None,
+        among: None,
         state: params.state,
         status: params.status,
         queue: params.queue,
         group: params.group,
+        members: params.members,
         name: params.name,
         tenant: params.tenant,
         index: params.index,

@@ -21,7 +21,7 @@ use crate::{
 };
 
 /// The selection's fields that take several values.
-const LIST_FIELDS: [&str; 4] = ["ids", "state", "status", "index"];
+const LIST_FIELDS: [&str; 5] = ["ids", "among", "state", "status", "index"];
 
 pub async fn select(QueryParams(query): QueryParams<SelectQuery>, call: ApiRequest) -> JsonResult<SelectResponse> {
     let purpose = match query.purpose {
@@ -66,15 +66,19 @@ pub(super) fn parse_selection(
     purpose: Purpose,
 ) -> Result<(Selection, Option<Vec<JobId>>), ApiError> {
     let params = parse_selector(fields)?;
-    let ids = params.ids.as_deref().map(parse_ids).transpose()?;
+    if params.ids.is_some() && params.among.is_some() {
+        return Err(ApiError::invalid("select.among", "cannot be combined with `ids`"));
+    }
+    let ids = params.ids.as_deref().or(params.among.as_deref()).map(parse_ids).transpose()?;
     Ok((build_selection(call, params, purpose)?, ids))
 }
 
 fn build_selection(call: &ApiRequest, params: SelectorParams, purpose: Purpose) -> Result<Selection, ApiError> {
-    let form =
-        if params.ids.is_some() { SelectionForm::Ids } else { SelectionForm::Conditions { archived: params.archived } };
-
+    let (has_ids, states_archived) = (params.ids.is_some(), params.archived.is_some());
     let conditions = call.with_times(|times| Ok(params.parse(times)?))?;
+
+    let archived = (states_archived || conditions.archived).then_some(conditions.archived);
+    let form = if has_ids { SelectionForm::Ids } else { SelectionForm::Conditions { archived } };
     let selector = JobSelector { scope: call.read_scope(), redaction: call.redaction(), ..conditions };
     Ok(Selection::new(purpose, form, selector, call.requester()?))
 }

@@ -89,7 +89,9 @@ impl JobSelector {
             let result = narrow(state, &mut named);
 
             self.group = Some(named.group.to_string());
-            self.meaning = Some(GroupMeaning { members: named.members(state, rows), submitters: named.submitters });
+            let members = named.members(state, rows);
+            self.members = self.member_scope.map(|scope| MemberFilter { scope, batch: members.clone() });
+            self.meaning = Some(GroupMeaning { members, submitters: named.submitters });
             Some(result)
         })
     }

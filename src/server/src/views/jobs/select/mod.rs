@@ -53,9 +53,11 @@ pub struct JobSelector {
     pub group: Option<String>,
     /// Set by [`Self::resolve_group`].
     pub meaning: Option<GroupMeaning>,
+    /// The members that the request has asked for. [`Self::resolve_group`] derives `members` from it.
+    pub member_scope: Option<MemberScope>,
     /// Decides which jobs belong to `group`, instead of the jobs' own groups.
     pub members: Option<MemberFilter>,
-    /// Omits the jobs that were rerun or replaced, or that have continued.
+    /// Omits the jobs that were rerun, replaced or pruned, or that have continued.
     pub only_current: bool,
     pub name: Option<String>,
     pub tenant: Option<String>,
@@ -214,6 +216,7 @@ impl JobSelector {
     pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         self.matches_job(&parts.job)
             && self.scope.as_ref().is_none_or(|scope| scope.is_visible(rows, parts))
+            && !(self.only_current && read::is_superseded(rows, &parts.job))
             && self.matches_spec(rows, parts)
             && self.matches_filter(rows, parts)
     }

@@ -9,7 +9,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::JobSelector;
+use super::{JobSelector, MemberScope};
 
 /// Each job is compared with each range.
 const INDEX_RANGES_MAX: usize = 1_000;
@@ -19,10 +19,12 @@ const INDEX_RANGES_MAX: usize = 1_000;
 #[serde(deny_unknown_fields, default)]
 pub struct SelectorParams {
     pub ids: Option<String>,
+    pub among: Option<String>,
     pub state: Option<String>,
     pub status: Option<String>,
     pub queue: Option<String>,
     pub group: Option<String>,
+    pub members: Option<String>,
     pub name: Option<String>,
     pub tenant: Option<String>,
     pub index: Option<String>,
@@ -56,7 +58,14 @@ impl SelectorParams {
             };
         }
 
+        let member_scope = self.members.as_deref().map(MemberScope::parse).transpose()?;
+        if member_scope.is_some_and(|scope| scope != MemberScope::Current) && self.group.is_none() {
+            return Err(Refusal::invalid("members", "requires `group`"));
+        }
+
         Ok(JobSelector {
+            member_scope,
+            only_current: member_scope.is_some() && self.group.is_none(),
             states: self.state.as_deref().map(parse_states).transpose()?.unwrap_or_default(),
             statuses,
             queue: self.queue,
@@ -69,7 +78,8 @@ impl SelectorParams {
             key: self.key,
             words: self.words.as_deref().map(parse_words).transpose()?,
             filter: self.filter.as_deref().map(|text| parse_filter(text, times)).transpose()?,
-            archived: self.archived.unwrap_or(false),
+            // Archiving never changes which jobs make up a batch.
+            archived: self.archived.unwrap_or(member_scope == Some(MemberScope::Batch)),
             ..JobSelector::default()
         })
     }

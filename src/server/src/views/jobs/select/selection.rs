@@ -173,7 +173,8 @@ impl Selection {
         }
 
         selector.archived_batch = self.leaves_archive_to_command().then(|| batch.clone());
-        selector.members = self.purpose.member_scope().map(|scope| MemberFilter { scope, batch });
+        let scope = selector.member_scope.or(self.purpose.member_scope());
+        selector.members = scope.map(|scope| MemberFilter { scope, batch });
         selector
     }
 
