@@ -62,14 +62,21 @@ declare global {
     /** Pairs of a job ID or `group:NAME`, and the accepted statuses. */
     depends?: [number | string, ApiStatus[]][];
   };
-  type BulkResponse = Pick<Schema.BulkAnswer, "dependents"> & {
+  type BulkResponse = Omit<Schema.BulkAnswer, "results"> & {
+    ids?: number[];
+    first_rejection?: string | null;
     results?: { id: number; changed?: boolean; error?: Schema.ErrorBody }[];
   };
-  type FailureGroup = Schema.FailureGroup & { blocks: number; state: "failed" | "retrying" };
+  type FailureVariant = Schema.FailureVariant & { filter: string };
+  type FailureGroup = Omit<Schema.FailureGroup, "variants"> & {
+    blocks: number;
+    state: "failed" | "retrying";
+    variants?: FailureVariant[];
+  };
   type FailureList = Omit<Schema.Failures, "groups"> & { groups: FailureGroup[] };
 
-  /** A job. A response contains only the fields that the request selected. */
-  type Job = Required<Omit<Schema.Job, "ops">> & { ops: Op[] };
+  /** A job. A response contains only the fields that the request selected. The UI adds `isReplaced`. */
+  type Job = Required<Omit<Schema.Job, "ops">> & { ops: Op[]; isReplaced?: boolean };
   type JobPage = Omit<Schema.JobList, "jobs"> & { jobs: Job[] };
 
   /** How a job or an attempt failed. */

@@ -28,6 +28,9 @@ class Node:
     def request(self, method: str, path: str, body: object = None) -> Any:
         return self._cluster.request(method, f"/v1/{path}", body, node=self._id)
 
+    def cli(self, *arguments: str, directory: pathlib.Path | None = None) -> str:
+        return local_cluster.run_raftq("--server", self.address, *arguments, directory=directory)
+
     def get(self, path: str) -> Any:
         return self.request("GET", path)
 

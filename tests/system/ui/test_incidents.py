@@ -16,13 +16,16 @@ HERE = pathlib.Path(__file__).resolve().parent
 PYTHON_CLIENT = HERE.parents[2] / "clients/python/src"
 
 
+def environment_of(node: Node) -> dict[str, str]:
+    return {**os.environ, "RAFTQ_SERVER": node.address, "PYTHONPATH": f"{PYTHON_CLIENT}:{HERE}"}
+
+
 @pytest.fixture
 def shop(node: Node, tmp_path: pathlib.Path) -> Iterator[pathlib.Path]:
     """Runs a worker for shop.py during an outage, and returns its directory."""
     (tmp_path / "outage").touch()
-    environment = {**os.environ, "RAFTQ_SERVER": node.address, "PYTHONPATH": f"{PYTHON_CLIENT}:{HERE}"}
     command = [sys.executable, "-B", "-m", "raftq", "worker", "shop", "--threads"]
-    with subprocess.Popen(command, cwd=tmp_path, env=environment) as worker:
+    with subprocess.Popen(command, cwd=tmp_path, env=environment_of(node)) as worker:
         yield tmp_path
         worker.kill()
 
@@ -79,6 +82,17 @@ def test_retry_one_bug_with_many_identifiers_repairs_every_job(page: Page, node:
 
     node.wait_for("success", *invoices)
     assert node.field("attempts", unrelated) == [1]
+
+
+def test_list_python_map_shows_arguments_and_results(page: Page, node: Node, shop: pathlib.Path) -> None:
+    (shop / "outage").unlink()
+    program = "import shop; shop.invoice.map(['bob', 'eve', 'ann'])"
+    subprocess.run([sys.executable, "-B", "-c", program], env=environment_of(node), check=True)
+
+    page.open("jobs")
+    page.click("td .tag")
+    page.click("th.result a", "result")
+    page.see_all("td.result", ["ann", "billed ann", "bob", "billed bob", "eve", "billed eve"])
 
 
 def test_submit_function_runs_it_in_the_workers_queue(page: Page, node: Node, shop: pathlib.Path) -> None:

@@ -55,6 +55,11 @@ def test_search_words_filters_and_ids_find_jobs(page: Page, node: Node) -> None:
         page.search(text)
         page.see_jobs(job)
 
+    pasted = node.submit(argv=["echo", "two words", *"abcdefghijk"], queue="barn")
+    for text, job in (('"in a haystack"', needle), ("echo 'two words' a b c d e f g h i j k", pasted)):
+        page.search(text)
+        page.see_jobs(job)
+
     page.open("jobs")
     page.search("state:failed")
     page.see_jobs(failed)
@@ -160,7 +165,7 @@ def test_select_all_matching_cancels_jobs_of_all_pages(page: Page, node: Node) -
 
     page.click("thead input")
     page.click("button", "Select all matching")
-    page.see(".selection-bar", "60 selected")
+    page.see(".selection-bar", "All matching jobs selected")
 
     page.click(".selection-bar button", "Cancel")
     page.confirm("Cancel 60 jobs")

@@ -91,9 +91,8 @@ def test_retry_failure_group_runs_all_of_its_jobs(page: Page, node: Node) -> Non
     page.see("#notice", "2 jobs queued for retry")
 
 
-def test_failure_group_with_varying_status_shows_its_variants(page: Page, node: Node) -> None:
-    for status in (503, 503, 410):
-        node.submit_failure(f"status code {status}")
+def test_failure_group_with_varying_status_lists_and_retries_each_variant(page: Page, node: Node) -> None:
+    jobs = [node.submit_failure(f"status code {status}", name=f"try-{n}") for n, status in enumerate((503, 503, 410))]
     description = ["status code #", "2 jobs: status code 503", "1 job: status code 410"]
 
     page.open()
@@ -102,6 +101,21 @@ def test_failure_group_with_varying_status_shows_its_variants(page: Page, node: 
 
     page.click(".failure button.danger", "Cancel")
     page.see("dialog", "Cancel 3 jobs?", *description)
+    page.confirm("Back")
+
+    page.click(".variants button", "Retry these")
+    page.confirm("Retry 2 jobs")
+    page.expect(lambda: node.field("attempts", *jobs), [2, 2, 1])
+    node.wait_for("buried", *jobs)
+
+    page.click(".variants a", "status code 503")
+    page.see_jobs(jobs[1], jobs[0])
+    page.search("try-1 status")
+    page.see_jobs(jobs[1])
+    page.search("try")
+    page.see_jobs(jobs[1], jobs[0])
+    page.click(".chip", "status code 503")
+    page.see_jobs(*reversed(jobs))
 
 
 def test_cancel_failure_group_needs_explicit_confirmation(page: Page, node: Node) -> None:

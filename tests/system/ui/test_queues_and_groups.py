@@ -47,7 +47,7 @@ def test_show_group_has_progress_including_archived_jobs(page: Page, node: Node)
     outsider = node.submit_delayed()
 
     page.open("groups")
-    page.see(".group", "6 of 10 jobs done", "60%")
+    page.see(".group", "5 of 10 jobs succeeded", "50%")
 
     page.click(".group h2 a", "render")
     page.see(".jobs .group .status-bar[aria-label='5 succeeded, 1 failed, 4 waiting']")
@@ -56,7 +56,7 @@ def test_show_group_has_progress_including_archived_jobs(page: Page, node: Node)
 
     page.click("button", "Cancel group")
     page.confirm("Cancel 5 jobs")
-    page.see(".group", "100%")
+    page.see(".group", "5 canceled")
     assert node.field("status", failed, *waiting, outsider) == ["canceled"] * 5 + ["delayed"]
 
 
@@ -82,7 +82,7 @@ def test_list_groups_uses_counters_and_shows_time_remaining(page: Page) -> None:
     page.open("cluster")
     page.stub("/v1/groups", {"groups": [group], "next": None})
     page.open("groups")
-    page.see(".group", "29,992 of 100,000 jobs done", "about 7 min left")
+    page.see(".group", "29,992 of 100,000 jobs succeeded", "about 7 min left")
 
 
 def test_list_groups_puts_active_first_and_finds_by_prefix(page: Page, node: Node) -> None:

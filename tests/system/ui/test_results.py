@@ -1,5 +1,7 @@
 """What jobs produce: the timeline of a workflow, a stream, and the results of a sweep."""
 
+import pathlib
+
 import pytest
 from cluster import Node
 from leases import call, claim
@@ -58,18 +60,52 @@ def test_open_stream_joins_tokens_and_marks_repetition(page: Page, node: Node) -
 
 
 def test_list_sweep_shows_results_and_reads_each_once(page: Page, node: Node) -> None:
-    specs = [{"kind": "train", "queue": "gpu", "index": index, "params": {"lr": f"0.{index}"}} for index in (1, 2)]
-    first, second = node.submit_all(specs)
+    specs = [{"kind": "train", "queue": "gpu", "index": index, "params": {"lr": f"0.{index}"}} for index in (1, 2, 3)]
+    first, second, third = node.submit_all(specs)
     call(node, claim(node, "gpu"), "finish", outcome="success", result={"loss": 1.23456789e-9, "seed": 2**53 + 1})
+    call(node, claim(node, "gpu"), "finish", outcome="success", result={"loss": 0.5})
     page.open("jobs")
-    page.see_all("th.result", ["loss", "seed"])
-    page.see_all(f"{row(first)} :is(.details, .result)", ["lr=0.1", "1.23457e-9", str(2**53 + 1)])
+    page.see_all("th.result", ["lr", "loss", "seed"])
+    page.see_all(f"{row(first)} .result", ["0.1", "1.23457e-9", str(2**53 + 1)])
+    page.see_all(f"{row(second)} .result", ["0.2", "5.00000e-1", ""])
 
     call(node, claim(node, "gpu"), "finish", outcome="success", result="diverged")
-    page.see(f"{row(second)} .result", "diverged")
+    page.see(f"{row(third)} .result", "diverged")
     page.wait_for_refresh("/v1/queues")
-    assert [path for path in page.browser.run("return test.requests") if path.endswith("ops")] == []
+    assert [path for path in page.browser.run("return test.requests") if "ops" in path] == []
     page.audit()
 
+    page.search("loss < 0.5")
+    page.see(".empty", "try result.loss")
+
+    page.open("jobs")
     page.browser.emulate(360, 800, "dark")
     page.see(f"{row(first)} .details", "loss 1.23457e-9", "lr=0.1")
+
+
+def test_sort_and_download_sweep_cover_all_pages_like_the_cli(page: Page, node: Node, tmp_path: pathlib.Path) -> None:
+    notes = ["=1+1", "-5", "-2+3", 'say "a,b"', "a;-b\n@c,=d", " =1", "x=1"]
+    params = [{"size": str(index * 7 % 60), "name": notes[index % len(notes)]} for index in range(60)]
+    node.submit_all([{"kind": "train", "queue": "gpu", "groups": ["g"], "params": values} for values in params])
+    for index in range(55):
+        result = {"val": {"loss": index * 13 % 55 / 8 + 0.001}, "seed": 2**53 + index, "shape": [1, index]}
+        call(node, claim(node, "gpu"), "finish", outcome="success", result=result)
+
+    def sorted_jobs(sort: str) -> list[int]:
+        return [int(job) for job in node.cli("list", "-g", "g", "--sort", sort, "-o", "id").split()]
+
+    page.open("jobs?group=g")
+    page.click("th.result a", "size")
+    page.see_jobs(*sorted_jobs("params.size")[:50])
+
+    page.click("th.result a", "val.loss")
+    page.see("th[aria-sort=ascending]", "val.loss")
+    page.click("th.result a", "val.loss")
+    page.see_jobs(*sorted_jobs("-result.val.loss")[:50])
+    page.click("a", "Next")
+    page.see_jobs(*sorted_jobs("-result.val.loss")[50:])
+
+    page.browser.devtools("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(tmp_path))
+    page.click("button", "Download CSV")
+    exported = node.cli("list", "-g", "g", "--sort", "-result.val.loss", "--format", "csv")
+    page.expect(lambda: [file.read_text() for file in tmp_path.glob("g.csv")], [exported])

@@ -132,7 +132,7 @@ def test_retry_failed_jobs_skips_child_whose_parent_received_the_failure(page: P
 
     page.open("queues/parcels")
     page.click("button", "Retry failed")
-    page.see("dialog", f"Retry job {independent}?", "their parents have received their failures")
+    page.see("dialog", f"Retry job {independent}?", "skips 1 job: failure received by the parent")
     page.click("dialog button", f"Retry job {independent}")
     page.see("#notice", f"Job {independent} queued for retry")
 

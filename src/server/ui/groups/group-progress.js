@@ -1,7 +1,6 @@
 // The progress of a group of jobs.
 
 import { ask, Refusal } from "../shared/api.js";
-import { selectJobs } from "../jobs/bulk.js";
 import { joined } from "../shared/controls.js";
 import { count, digits, h } from "../shared/dom.js";
 import { icon } from "../shared/icons.js";
@@ -28,18 +27,20 @@ export async function loadGroup(name) {
 /** @param {Group} group */
 export function groupCard({ name, counts, eta_ms: remainingMs }) {
   const total = sum(Object.values(counts));
-  const done = counts.succeeded + counts.failed + counts.canceled;
   const remaining = roughly(remainingMs);
-  const progress = `${digits(done)} of ${count(total, "job")} done`;
-  const context = h("p", {}, "Group ", h("b", {}, name));
-  const retry = async () => runAction(ACTIONS.retry, await selectJobs({ group: name, state: "failed" }), context);
-  const unhold = async () => runAction(ACTIONS.unhold, await selectJobs({ group: name, state: "on_hold" }));
-  const cancel = async () =>
+  const progress = `${digits(counts.succeeded)} of ${count(total, "job")} succeeded`;
+
+  /** @type {(action: import("../jobs/job-actions.js").JobAction, selection?: JobSelection) => () => Promise<boolean>} */
+  const act = (action, selection) => () =>
     runAction(
-      ACTIONS.cancel,
-      await selectJobs({ group: name, state: [...PENDING_STATES, "running", "failed", "on_hold"].join() }),
-      context,
+      action,
+      { group: name, members: "batch", ...selection },
+      h("p", {}, "The current batch of group ", h("b", {}, name)),
     );
+  const retry = act(ACTIONS.retry, { state: "failed" });
+  const unhold = act(ACTIONS.unhold);
+  const cancel = act(ACTIONS.cancel);
+
   return h(
     "section.card.group",
     { "aria-label": `Group ${name}`, "data-key": name },
@@ -48,7 +49,7 @@ export function groupCard({ name, counts, eta_ms: remainingMs }) {
       {},
       h("h2.truncate", {}, icon("groups"), h("a", { href: href("jobs", { group: name }) }, name)),
       h("span.dim", {}, joined([progress, remaining && `${remaining} left`])),
-      total > 0 && h("b.percent", {}, `${Math.floor((100 * done) / total)}%`),
+      total > 0 && h("b.percent", {}, `${Math.floor((100 * counts.succeeded) / total)}%`),
     ),
     stateBar(counts),
     h(
@@ -63,7 +64,7 @@ export function groupCard({ name, counts, eta_ms: remainingMs }) {
         {},
         counts.failed > 0 && changeButton([], "Retry failed", retry, { icon: "retry" }),
         counts.on_hold > 0 && changeButton([], "Unhold all", unhold, { icon: "play" }),
-        done < total && changeButton([], "Cancel group", cancel, ACTIONS.cancel),
+        counts.succeeded + counts.canceled < total && changeButton([], "Cancel group", cancel, ACTIONS.cancel),
       ),
     ),
   );

@@ -23,7 +23,7 @@ import { restartChoice } from "./restart-choice.js";
  * @param {Job} job
  */
 export function editLabel(job) {
-  if (isRunning(job) || job.replaced_by || !editorOf(job)) return null;
+  if (isRunning(job) || job.replaced_by || (job.isReplaced && !isFinished(job)) || !editorOf(job)) return null;
   if (isFinished(job)) return "Edit and rerun";
   return startsAfterEdit(job) ? "Edit and retry" : "Edit";
 }

@@ -6,7 +6,7 @@ import { emptyState, joined } from "../shared/controls.js";
 import { dependencyGraph } from "./dependency-graph.js";
 import { duration, h, refreshSoon, when } from "../shared/dom.js";
 import { icon } from "../shared/icons.js";
-import { actionButtons, changeButton, rerun } from "../jobs/job-actions.js";
+import { changeButton, jobButtons, rerun } from "../jobs/job-actions.js";
 import { JobAttempts } from "./job-attempts.js";
 import { editJob, editLabel, editResources } from "./job-edit.js";
 import { JobOutput } from "./job-output.js";
@@ -41,7 +41,8 @@ const MAX_CHILDREN = 100;
  * @property {JobGraph} [graph]
  * @property {import("./root-cause.js").RootCause | null} [rootCause]
  * @property {Workflow | null} [workflow]
- * @property {Job} [latest] The latest job of a workflow that has continued.
+ * @property {Workflow | null} [earlierSteps] The job's own steps, if it has continued.
+ * @property {Job} [latest] The latest job of a workflow that has continued. The panel shows its state and its steps.
  * @property {RegisteredWorker} [lateWorker] The job's worker, if it is unresponsive.
  */
 
@@ -92,61 +93,73 @@ export class JobPanel {
       );
       return;
     }
-    if (job.state !== this.#shownState) Object.assign(this.#related, { why: null, rootCause: null });
-    this.#shownState = job.state;
+
+    const latest = await fetchLatestContinuation(job);
+    const current = latest ?? job;
+    if (current.state !== this.#shownState) Object.assign(this.#related, { why: null, rootCause: null });
+    this.#shownState = current.state;
+    this.#related.latest = latest;
+
     // The job appears first, and each further response adds to it.
     this.#renderHeader(job);
     this.#renderSummary(job);
     this.#attempts.render(job);
     render(this.#details, detailsSection(job));
-    await Promise.all([this.#refreshDependencies(job), this.#refreshProgress(job)]);
+    await Promise.all([this.#refreshDependencies(job, current), this.#refreshProgress(job, current)]);
   }
 
-  /** @param {Job} job */
-  async #refreshDependencies(job) {
+  /**
+   * @param {Job} job
+   * @param {Job} current
+   */
+  async #refreshDependencies(job, current) {
     const [why, graph] = await Promise.all([
-      fetchWhy(job),
-      this.#graph.get(String(job.version), () => ask(`/v1/jobs/${job.id}/graph`)),
+      fetchWhy(current),
+      this.#graph.get(String(current.version), () => ask(`/v1/jobs/${job.id}/graph`)),
     ]);
-    Object.assign(this.#related, { why, graph, rootCause: await findRootCause(job, why, graph) });
+    Object.assign(this.#related, { why, graph, rootCause: await findRootCause(current, why, graph) });
     this.#renderSummary(job);
   }
 
-  /** @param {Job} job */
-  async #refreshProgress(job) {
-    const [workflow, children, lateWorker, latest] = await Promise.all([
-      this.#workflow.get(String(job.version), () => fetchWorkflow(job)),
+  /**
+   * @param {Job} job
+   * @param {Job} current
+   */
+  async #refreshProgress(job, current) {
+    const [workflow, earlierSteps, children, lateWorker] = await Promise.all([
+      this.#workflow.get(`${current.id} ${current.version}`, () => fetchWorkflow(current)),
+      job === current ? null : (this.#related.earlierSteps ?? fetchWorkflow(job)),
       fetchJobs(childIds(job).slice(0, MAX_CHILDREN), BRIEF_FIELDS),
-      fetchLateWorker(job),
-      fetchLatestContinuation(job),
+      fetchLateWorker(current),
       (isRunning(job) || job.version !== this.#outputVersion) && this.#output.refresh(job),
     ]);
     this.#outputVersion = job.version;
-    Object.assign(this.#related, { workflow, lateWorker, latest });
-    this.#renderHeader(job);
+    Object.assign(this.#related, { workflow, earlierSteps, lateWorker });
     this.#renderSummary(job);
     render(this.#children, childrenSection(job, children));
   }
 
   /** @param {Job} job */
   #renderSummary(job) {
-    const { why = null, graph, rootCause, workflow, lateWorker, latest } = this.#related;
+    const { why = null, graph, rootCause, workflow, earlierSteps, lateWorker, latest } = this.#related;
+    const current = latest ?? job;
     render(
       this.#summary,
       h("p.dim.milestones", {}, joined(timeline(job, this.#output.liveMemoryMb))),
-      h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(latest ?? job, job)),
+      h("div.actions", { role: "group", "aria-label": "Actions" }, panelActions(current, job)),
       isRunning(job) && bar(job),
       // The ETA of a bar assumes that the job is running, and a suspended workflow is not.
       isPending(job) && job.step_count > 0 && bar({ ...job, run_started_at: now() }),
       lateWorker && h("div.callout.failed", {}, h("p", {}, workerWarning(lateWorker)), evictButton(lateWorker)),
-      explanation(job, why),
       handoverCallout(job, latest),
-      rootCause && rootCauseCallout(job, rootCause),
-      workflow && stepsSection(job, workflow),
+      explanation(current, why),
+      rootCause && rootCauseCallout(current, rootCause),
+      workflow && stepsSection(current, workflow, latest ? `Steps of job ${latest.id}` : "Steps"),
+      earlierSteps && stepsSection(job, earlierSteps, `Steps of job ${job.id}`),
       graph && dependencyGraph(job, graph),
       inputSection(job),
       parametersSection(job),
-      resultSection(latest ?? job),
+      resultSection(current),
     );
   }
 
@@ -175,7 +188,11 @@ export class JobPanel {
  */
 async function fetchJob(id) {
   try {
-    return await ask(`/v1/jobs/${id}`);
+    // This read comes first, so that a job that continues in between does not look replaced.
+    const isCurrent = (await fetchJobs([id], "id", { members: "current" })).length > 0;
+    /** @type {Job} */
+    const job = await ask(`/v1/jobs/${id}`);
+    return isCurrent || job.continued_as ? job : { ...job, isReplaced: true };
   } catch (error) {
     if (error instanceof Refusal && error.code === "not_found") return null;
     throw error;
@@ -251,7 +268,7 @@ function panelActions(job, opened) {
   };
   const edit = editLabel(job);
   return [
-    actionButtons([job]),
+    jobButtons(job),
     isFinished(job) && changeButton([job], "Rerun", () => rerun(opened), { icon: "plus" }),
     edit && changeButton([job], edit, () => editJob(job), { icon: "edit" }),
     job.status === "running" &&

@@ -68,12 +68,16 @@ export function handoverCallout(job, latest) {
 
   if (job.continued_as) {
     const current = latest && [
-      "The actions apply to the workflow's latest job: ",
+      "The state, the steps and the actions are those of the workflow's latest job: ",
       jobLink(latest),
       " ",
       jobBadge(latest),
     ];
     return callout("Continued as ", job.continued_as, current && h("p", {}, current));
+  }
+  if (job.isReplaced && !job.replaced_by) {
+    const text = "This job no longer counts, because a rerun or a resubmission has replaced or pruned it.";
+    return h("div.callout.canceled", { "data-key": "handover" }, h("p", {}, text));
   }
   if (job.successor) return callout("Unread signals were handed over to ", job.successor);
   return job.failure_owner ? callout("This failure was received by the parent, ", job.failure_owner) : null;
@@ -175,6 +179,7 @@ export function childrenSection(job, children) {
 
 /** @param {Job} job */
 export function detailsSection(job) {
+  const record = Object.fromEntries(Object.entries(job).filter(([name]) => name !== "isReplaced"));
   /** @type {Record<string, Content>} */
   const facts = {
     Queue: h("a", { href: queueHref(job.queue) }, job.queue),
@@ -216,7 +221,7 @@ export function detailsSection(job) {
       {},
       entries.map(([name, value]) => [h("dt", {}, name), h("dd", {}, value)]),
     ),
-    h("details", {}, h("summary", {}, "Raw JSON"), jsonBlock(job)),
+    h("details", {}, h("summary", {}, "Raw JSON"), jsonBlock(record)),
   );
 }
 

@@ -26,14 +26,15 @@ const CHILD_STATES = /** @type {const} */ (["failed", "on_hold", "canceled", "ru
 /**
  * @param {Job} job
  * @param {Workflow} workflow
+ * @param {string} title
  */
-export function stepsSection(job, workflow) {
+export function stepsSection(job, workflow, title) {
   const { steps, omitted, running = [], signals = [] } = workflow;
   const timeline = new StepTimeline([...steps, ...running]);
   return h(
     "section.workflow",
-    { "data-key": "steps" },
-    h("h3", {}, "Steps"),
+    { "data-key": title },
+    h("h3", {}, title),
     recoveryCallout(job, workflow),
     signals.length > 0 && unreadSignals(job, signals),
     omitted > 0 && h("p.dim", {}, `${count(omitted, "earlier step")} not shown`),

@@ -3,8 +3,8 @@
 import { DEPENDENCY_FIELDS, endedByDependency } from "../jobs/dependencies.js";
 import { count, h } from "../shared/dom.js";
 import { ACTIONS, changeButton, runAction } from "../jobs/job-actions.js";
-import { fetchJobs } from "../shared/job-queries.js";
-import { isFinished, toneOf } from "../shared/job-state.js";
+import { fetchJobs, fetchWithReplaced, idsOf } from "../shared/job-queries.js";
+import { continuationOf, isFinished, toneOf } from "../shared/job-state.js";
 import { failureSummary, jobLink, jobName } from "../shared/job-text.js";
 import { describeWaitReason } from "../shared/wait-reasons.js";
 
@@ -30,7 +30,7 @@ const OUTCOMES = {
  * @typedef {object} RootCause
  * @property {Job[]} path The known jobs from the first dependency to the most important root cause.
  * @property {boolean} isIndirect Whether the path omits jobs.
- * @property {Job[]} roots All root causes.
+ * @property {Job[]} roots The jobs to repair. For a root cause that was replaced, that is its dependent.
  */
 
 /**
@@ -69,15 +69,22 @@ export function rootCauseCallout(job, { path, isIndirect, roots }) {
   const detail = state === "failed" || state === "retrying" ? failureSummary(root) : waitReason;
 
   const action = state === "on_hold" ? ACTIONS.unhold : ACTIONS.retry;
-  const fixable = roots.filter((cause) => action.appliesTo(cause) && !endedByDependency(cause));
+  const fixable = roots.filter(action.appliesTo);
   const label = `${action.label} ${fixable.length === 1 ? jobName(fixable[0]) : count(fixable.length, "job")}`;
   return h(
     `div.callout.${toneOf(state)}`,
     { "data-key": "root-cause" },
     h("h3", {}, "Root cause"),
-    h("p", {}, `This job ${isIndirect ? indirectRelation : relation} `, steps, `, which ${OUTCOMES[state]}.`),
+    h(
+      "p",
+      {},
+      `This job ${isIndirect ? indirectRelation : relation} `,
+      steps,
+      `, which ${OUTCOMES[state]}${root.isReplaced ? " and was replaced" : ""}.`,
+    ),
     detail && h("p", {}, h("code", {}, detail)),
-    fixable.length > 0 && changeButton(fixable, label, () => runAction(action, fixable), action),
+    fixable.length > 0 &&
+      changeButton(fixable, label, () => runAction(action, { among: idsOf(fixable).join() }), action),
   );
 }
 
@@ -93,11 +100,12 @@ async function traceFinishedJob(job, graph) {
     const status = finished.get(from);
     return status && !(accept.length > 0 ? accept : ["success", "error"]).includes(status);
   });
-  const candidates = await fetchJobs([...new Set(unmet.map(({ from }) => from))], FIELDS);
+  const candidates = await fetchLatestJobs([...new Set(unmet.map(({ from }) => from))]);
   /** @type {(dependent: Job) => Job[]} The jobs that made a job finish without running. */
   const causesOf = (dependent) => {
-    const edges = endedByDependency(dependent) ? unmet.filter(({ to }) => to === dependent.id) : [];
-    return candidates.filter(({ id }) => edges.some(({ from }) => from === id));
+    const edges =
+      endedByDependency(dependent) && !dependent.isReplaced ? unmet.filter(({ to }) => to === dependent.id) : [];
+    return edges.flatMap(({ from }) => candidates.get(from) ?? []);
   };
   /** @type {Map<number, Job>} The job through which the search reached each dependency. */
   const dependentOf = new Map();
@@ -118,5 +126,21 @@ async function traceFinishedJob(job, graph) {
   for (let step = roots.at(0); step && step !== job; step = dependentOf.get(step.id)) path.unshift(step);
   if (path.length === 0) return null;
   const isIndirect = path.length > MAX_NAMED_STEPS;
-  return { path: isIndirect ? path.slice(-1) : path, isIndirect, roots };
+
+  // A retried dependent receives the replacement's outcome.
+  const repairs = roots.flatMap((root) => {
+    if (root.isReplaced) return dependentOf.get(root.id) ?? [];
+    return endedByDependency(root) ? [] : root;
+  });
+  return { path: isIndirect ? path.slice(-1) : path, isIndirect, roots: [...new Set(repairs)] };
+}
+
+/**
+ * Returns the job whose outcome counts for each ID, which for a workflow that has continued is its latest job.
+ * @param {number[]} ids
+ */
+async function fetchLatestJobs(ids) {
+  const latestIds = new Map((await fetchJobs(ids, "id,status")).map((job) => [job.id, continuationOf(job) ?? job.id]));
+  const jobs = await fetchWithReplaced([...new Set(latestIds.values())], FIELDS);
+  return new Map([...latestIds].map(([id, latestId]) => [id, jobs.find((job) => job.id === latestId)]));
 }

@@ -62,8 +62,9 @@ export async function confirmRetry({ question, verb, about }, { failures, unchec
 /**
  * Lets the user choose the step from which the workflows restart. Resolves to whether the user confirmed.
  * @param {StoredFailure[]} failures
+ * @param {import("../jobs/bulk.js").Recheck} [recheck]
  */
-export async function chooseRestart(failures) {
+export async function chooseRestart(failures, recheck) {
   const histories = await readEach(failures, ({ job, workflow }) => readHistory(job, workflow));
   const names = [...new Set(histories.flatMap(({ steps }) => steps.map(({ name }) => name)))];
 
@@ -88,7 +89,7 @@ export async function chooseRestart(failures) {
   if (!(await form(question, "Discard and retry", [], validate, { destroys: true, about }))) return false;
 
   const ids = idsOf(discardedBy(histories, name).map(({ job }) => job));
-  const result = await applyBulk("retry", ids, { from_step: name, states: ["failed", "canceled"] });
+  const result = await applyBulk("retry", ids, { from_step: name, states: ["failed", "canceled"], recheck });
   report(result, { verb: "retry", outcome: `queued for retry from step ${name}` });
   return true;
 }

@@ -1,10 +1,13 @@
 // Sends bulk requests and reports their outcome.
+//
+// The server decides which jobs a selection covers, in a dry run. An action then names those jobs by ID, so that it
+// cannot reach a job that began to match while the user was reading the dialog.
 
-import { ask, Refusal } from "../shared/api.js";
+import { ask } from "../shared/api.js";
 import { capitalize } from "../shared/controls.js";
 import { count, digits, h, refreshSoon } from "../shared/dom.js";
-import { batches, BRIEF_FIELDS, fetchJobs, idsOf, scanJobs } from "../shared/job-queries.js";
-import { jobBadge } from "../shared/job-state.js";
+import { batches, idsOf } from "../shared/job-queries.js";
+import { jobBadge, sum } from "../shared/job-state.js";
 import { jobName } from "../shared/job-text.js";
 import { done } from "../shared/notice.js";
 import { href } from "../shared/routes.js";
@@ -16,6 +19,16 @@ const MAX_LINKED_JOBS = 200;
 const MAX_LISTED_JOBS = 100;
 const MAX_NAMED = 10;
 const MAX_REPORTED_ERRORS = 3;
+/** A cancel takes all of its jobs in one request. */
+const BULK_TIMEOUT_MS = 60_000;
+
+/** Why the server skips matching jobs, by the field that counts them. */
+const SKIP_REASONS = /** @type {const} */ ({
+  skipped_replaced: "replaced",
+  skipped_children: "failure received by the parent workflow",
+  skipped_on_hold: "on hold",
+  skipped_archived: "archived",
+});
 
 /** @typedef {{ id: number, code: string, message: string }} Rejection */
 /**
@@ -27,6 +40,7 @@ const MAX_REPORTED_ERRORS = 3;
 /**
  * @typedef {object} BulkOptions
  * @property {JobState[]} [states] Skips the jobs whose state changed after the user saw them.
+ * @property {Recheck} [recheck]
  * @property {boolean} [kill]
  * @property {boolean} [dry_run]
  * @property {string | number} [priority]
@@ -34,12 +48,30 @@ const MAX_REPORTED_ERRORS = 3;
  * @property {object} [set] The patch of an edit.
  */
 
+/** @typedef {(ids: number[]) => Promise<number[]>} Recheck Returns those of the jobs that a selection still covers. */
+
 /**
- * Reads the jobs that an action should change.
- * @param {Params} selection
+ * Asks the server which jobs an action would change. `omissions` describes the other matching jobs.
+ * @param {string} verb The API's name for the action.
+ * @param {JobSelection} select
+ * @param {object} [fields]
  */
-export async function selectJobs(selection) {
-  return (await scanJobs({ ...selection, fields: BRIEF_FIELDS }, { maxJobs: MAX_SELECTED_JOBS })).jobs;
+export async function dryRun(verb, select, fields) {
+  const responses = await sendBulk({ do: verb, select, dry_run: true, list_ids: true, ...fields });
+  /** @type {(field: keyof typeof SKIP_REASONS | "would_refuse") => number} */
+  const total = (field) => sum(responses.map((response) => response[field] ?? 0));
+
+  const reasons = /** @type {(keyof typeof SKIP_REASONS)[]} */ (Object.keys(SKIP_REASONS));
+  const omissions = reasons
+    .filter((field) => total(field) > 0)
+    .map((field) => `${count(total(field), "job")}: ${SKIP_REASONS[field]}`);
+  const rejection = responses.find((response) => response.first_rejection)?.first_rejection;
+  if (rejection) omissions.push(`${count(total("would_refuse"), "job")} that the cluster rejects: ${rejection}`);
+
+  const ids = responses.flatMap((response) => response.ids ?? []);
+  if (responses.at(-1)?.next || ids.length > MAX_SELECTED_JOBS)
+    omissions.push(`all but the first ${count(MAX_SELECTED_JOBS, "job")}`);
+  return { ids: ids.slice(0, MAX_SELECTED_JOBS), omissions };
 }
 
 /**
@@ -48,19 +80,22 @@ export async function selectJobs(selection) {
  * @param {BulkOptions} [options]
  * @returns {Promise<BulkResult & { dependents: number[] }>} `dependents` are the other jobs that a cancel ends.
  */
-export async function applyBulk(verb, ids, { states, ...fields } = {}) {
+export async function applyBulk(verb, ids, { states, recheck, ...fields } = {}) {
   /** @type {BulkResult} */
   const result = { changed: [], rejections: [] };
   /** @type {Set<number>} */
   const dependents = new Set();
-  for (const batch of batches(ids)) {
-    const response = await sendBulk(verb, batch, states?.join(), fields);
-    for (const { id, changed, error } of response.results ?? []) {
+
+  // The server can cancel waiters before the jobs that they wait for only if it knows all of them.
+  for (const batch of batches(recheck ? await recheck(ids) : ids, verb === "cancel" ? MAX_SELECTED_JOBS : undefined)) {
+    const responses = await sendBulk({ do: verb, select: { ids: batch.join(), state: states?.join() }, ...fields });
+    for (const { id, changed, error } of responses.flatMap((response) => response.results ?? [])) {
       if (changed) result.changed.push(id);
       if (error) result.rejections.push({ id, ...error });
     }
-    for (const id of response.dependents ?? []) dependents.add(id);
+    for (const id of responses.flatMap((response) => response.dependents ?? [])) dependents.add(id);
   }
+
   for (const id of ids) dependents.delete(id);
   const skipped = ids.length - result.changed.length - result.rejections.length;
   return { ...result, skipped, dependents: [...dependents] };
@@ -72,13 +107,14 @@ export async function applyBulk(verb, ids, { states, ...fields } = {}) {
  * @param {number[]} ids
  * @param {JobState[]} states
  * @param {"retry" | "unhold"} verb
+ * @param {Recheck} [recheck]
  * @returns {Promise<BulkResult>}
  */
-export async function requeue(ids, states, verb = "retry") {
+export async function requeue(ids, states, verb = "retry", recheck = undefined) {
   const result = await applyBulk(
     verb,
     ids.toSorted((a, b) => a - b),
-    { states },
+    { states, recheck },
   );
   if (result.changed.length === 0 || result.rejections.length === 0) return result;
   const rest = await requeue(
@@ -154,23 +190,17 @@ export function affectedJobs(title, jobs) {
 }
 
 /**
- * @param {string} verb
- * @param {number[]} ids
- * @param {string | undefined} state
- * @param {object} fields
- * @returns {Promise<BulkResponse>}
+ * Repeats a request until it has covered its selection, or listed enough jobs.
+ * @param {object} request
  */
-async function sendBulk(verb, ids, state, fields) {
-  try {
-    return await ask("/v1/jobs/bulk", "POST", { do: verb, select: { ids: ids.join(), state }, ...fields });
-  } catch (error) {
-    if (!(state && error instanceof Refusal && error.code === "invalid")) throw error;
-    // During a rolling upgrade, the leader may know neither `state` nor the newer names of `kick`.
-    const matching = idsOf(await fetchJobs(ids, "id", { state }));
-    return matching.length > 0
-      ? sendBulk(["retry", "unhold"].includes(verb) ? "kick" : verb, matching, undefined, fields)
-      : {};
-  }
+async function sendBulk(request) {
+  /** @type {BulkResponse[]} */
+  const responses = [];
+  do {
+    const body = { ...request, after: responses.at(-1)?.next ?? undefined };
+    responses.push(await ask("/v1/jobs/bulk", "POST", body, { timeoutMs: BULK_TIMEOUT_MS }));
+  } while (responses.at(-1)?.next && sum(responses.map(({ ids = [] }) => ids.length)) < MAX_SELECTED_JOBS);
+  return responses;
 }
 
 /** @param {number[]} ids */

@@ -4,7 +4,7 @@ import { affectedJobs, applyBulk, describeJobs, describeUndo, report, requeue } 
 import { fetchDependents } from "./dependencies.js";
 import { confirm, count, h } from "../shared/dom.js";
 import { BRIEF_FIELDS, fetchJobs, idsOf } from "../shared/job-queries.js";
-import { isFinished, isPending, isRunning, PENDING_STATES } from "../shared/job-state.js";
+import { continuationOf, isFinished, isPending, isRunning, PENDING_STATES } from "../shared/job-state.js";
 
 /** The server does not report the dependents that a cancel releases, so the UI runs a bounded search for them. */
 const MAX_SEARCHED_DEPENDENCIES = 1000;
@@ -19,16 +19,17 @@ const RELEASED_SCAN_LIMITS = { maxJobs: 1000, maxMs: 1000 };
 
 /**
  * @param {Job[]} jobs
- * @param {Content} [context] Describes the selection in the dialog.
+ * @param {import("./job-actions.js").Scope} scope
  * @returns {Promise<boolean>} Whether the user confirmed.
  */
-export async function cancelJobs(jobs, context) {
-  let plan = await planCancel(jobs);
+export async function cancelJobs(jobs, { context, recheck }) {
+  let plan = await planCancel(idsOf(jobs));
   while (plan.targets.length > 0 && needsConfirmation(plan, context)) {
     if (!(await confirmCancel(plan, context))) return false;
     // Jobs can start or gain dependents while the dialog is open. The user has not agreed to cancel those.
     const confirmed = plan;
-    plan = await planCancel(jobs);
+    const ids = (await fetchJobs(idsOf(jobs), "id,status")).map((job) => continuationOf(job) ?? job.id);
+    plan = await planCancel(recheck ? await recheck(ids) : ids);
     if (isCoveredBy(plan, confirmed)) break;
   }
   await execute(plan);
@@ -36,11 +37,11 @@ export async function cancelJobs(jobs, context) {
 }
 
 /**
- * @param {Job[]} jobs
+ * @param {number[]} ids
  * @returns {Promise<CancelPlan>}
  */
-async function planCancel(jobs) {
-  const unfinished = (await fetchJobs(idsOf(jobs), BRIEF_FIELDS)).filter((job) => !isFinished(job));
+async function planCancel(ids) {
+  const unfinished = (await fetchJobs(ids, BRIEF_FIELDS)).filter((job) => !isFinished(job));
   // Ops can be large, and `areRestorable` needs them only for a job on hold that is canceled with other jobs.
   const held = unfinished.length > 1 ? unfinished.filter((job) => job.state === "on_hold") : [];
   const opsById = new Map((await fetchJobs(idsOf(held), "id,ops")).map(({ id, ops }) => [id, ops]));
@@ -176,7 +177,7 @@ async function restore(targets, dependents) {
   }
 
   const held = idsOf(targets.filter((job) => job.suspended === "on_hold"));
-  const holds = await applyBulk("bury", held, { states: PENDING_STATES });
+  const holds = await applyBulk("hold", held, { states: PENDING_STATES });
   const heldAgain = new Set(holds.changed);
   for (const id of held) if (!heldAgain.has(id)) restored.delete(id);
   const rejections = [...result.rejections, ...holds.rejections];

@@ -45,10 +45,12 @@ export async function findEndedDependents(jobs) {
   const found = [];
   let frontier = jobs.filter(hasEndedUnsuccessfully);
   while (frontier.length > 0) {
-    const dependents = await fetchDependents(idsOf(frontier), { status: "canceled,error", archived: true });
-    frontier = dependents.filter(
-      (job) => endedByDependency(job) && !job.replaced_by && !seen.has(job.id) && seen.add(job.id),
-    );
+    const dependents = await fetchDependents(idsOf(frontier), {
+      status: "canceled,error",
+      members: "current",
+      archived: true,
+    });
+    frontier = dependents.filter((job) => endedByDependency(job) && !seen.has(job.id) && seen.add(job.id));
     found.push(...frontier);
   }
   return found;
@@ -68,6 +70,7 @@ export async function findEndedCallbacks(jobs) {
   const { jobs: callbacks } = await scanJobs({
     after: members.reduce((oldest, { id }) => Math.min(oldest, id), Infinity),
     status: "canceled,error",
+    members: "current",
     archived: true,
     filter: 'ops.depends =~ "^group:"',
     fields: `${DEPENDENCY_FIELDS},ops`,
@@ -77,9 +80,7 @@ export async function findEndedCallbacks(jobs) {
   const targets = new Set(members.flatMap(({ groups }) => groups.map((group) => `group:${group}`)));
   /** @param {Op} op */
   const waitsForGroup = ({ depends = [] }) => depends.some(([target]) => targets.has(String(target)));
-  return callbacks.filter(
-    (job) => endedByDependency(job) && !job.replaced_by && !known.has(job.id) && job.ops.some(waitsForGroup),
-  );
+  return callbacks.filter((job) => endedByDependency(job) && !known.has(job.id) && job.ops.some(waitsForGroup));
 }
 
 /** @param {Job} job */

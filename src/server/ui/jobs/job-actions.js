@@ -1,12 +1,21 @@
 // The actions that apply to one or more jobs. An action asks for confirmation unless it is harmless for a single job.
 
 import { ask, now, plain } from "../shared/api.js";
-import { affectedJobs, applyBulk, describeJobs, describeSelection, describeUndo, report, requeue } from "./bulk.js";
+import {
+  affectedJobs,
+  applyBulk,
+  describeJobs,
+  describeSelection,
+  describeUndo,
+  dryRun,
+  report,
+  requeue,
+} from "./bulk.js";
 import { cancelJobs } from "./cancel.js";
 import { button } from "../shared/controls.js";
 import { findEndedCallbacks, findEndedDependents } from "./dependencies.js";
 import { confirm, count, date, form, h, refreshSoon, typed } from "../shared/dom.js";
-import { idsOf, readEach } from "../shared/job-queries.js";
+import { BRIEF_FIELDS, fetchJobs, idsOf } from "../shared/job-queries.js";
 import { isFinished, isPending, PENDING_STATES, stateLabel } from "../shared/job-state.js";
 import { done } from "../shared/notice.js";
 import { denial, guarded } from "../shared/permissions.js";
@@ -20,9 +29,18 @@ const HOUR_MS = 3_600_000;
  * @property {string} label
  * @property {import("../shared/icons.js").IconName} icon
  * @property {"primary" | "danger"} [kind]
- * @property {(job: Job) => boolean} appliesTo
- * @property {(jobs: Job[], context?: Content) => Promise<boolean>} run Resolves to whether the user confirmed. A
- *   selection has a `context`, which describes it in the dialog.
+ * @property {string} verb The API's name for the action.
+ * @property {JobState[]} [states] Narrows a selection. Without it, the server's default for the verb applies.
+ * @property {() => object} [example] The fields for a dry run, which precedes the dialog that asks for them.
+ * @property {(job: Job) => boolean} appliesTo Whether a job gets the action's button.
+ * @property {(jobs: Job[], scope: Scope) => Promise<boolean>} run Resolves to whether the user confirmed.
+ */
+
+/**
+ * Where an action's jobs come from. It is empty for the job of a panel.
+ * @typedef {object} Scope
+ * @property {Content} [context] Describes a selection in the dialog, and makes every action ask for confirmation.
+ * @property {import("./bulk.js").Recheck} [recheck]
  */
 
 /** @satisfies {Record<string, JobAction>} */
@@ -31,51 +49,104 @@ export const ACTIONS = {
     label: "Retry",
     icon: "retry",
     kind: "primary",
-    appliesTo: (job) => ["failed", "canceled"].includes(job.state) && !job.replaced_by,
+    verb: "retry",
+    states: ["failed", "canceled"],
+    appliesTo: (job) => ["failed", "canceled"].includes(job.state) && !job.replaced_by && !job.isReplaced,
     run: retry,
   },
   unhold: {
     label: "Unhold",
     icon: "play",
     kind: "primary",
+    verb: "unhold",
+    states: ["on_hold"],
     appliesTo: (job) => job.suspended === "on_hold",
     run: unhold,
   },
-  retryNow: { label: "Retry now", icon: "retry", appliesTo: (job) => job.state === "retrying", run: retryNow },
-  start: { label: "Start now", icon: "play", appliesTo: (job) => job.state === "scheduled", run: startNow },
+  retryNow: {
+    label: "Retry now",
+    icon: "retry",
+    verb: "retry",
+    states: ["retrying"],
+    appliesTo: (job) => job.state === "retrying",
+    run: retryNow,
+  },
+  start: {
+    label: "Start now",
+    icon: "play",
+    verb: "retry",
+    states: ["scheduled"],
+    appliesTo: (job) => job.state === "scheduled",
+    run: startNow,
+  },
   reschedule: {
     label: "Reschedule",
     icon: "scheduled",
+    verb: "edit",
+    states: ["scheduled", "waiting"],
+    example: () => ({ set: { run_at_ms: Math.round(now()) + HOUR_MS } }),
     appliesTo: (job) => job.state === "scheduled" || job.state === "waiting",
     run: reschedule,
   },
   hold: {
     label: "Hold",
     icon: "pause",
+    verb: "hold",
+    states: PENDING_STATES,
     appliesTo: (job) => isPending(job) || job.suspended === "failed",
     run: hold,
   },
-  priority: { label: "Priority", icon: "priority", appliesTo: isPending, run: changePriority },
-  archive: { label: "Archive", icon: "archive", appliesTo: (job) => isFinished(job) && !job.archived, run: archive },
-  cancel: { label: "Cancel", icon: "close", kind: "danger", appliesTo: (job) => !isFinished(job), run: cancelJobs },
+  priority: {
+    label: "Priority",
+    icon: "priority",
+    verb: "priority",
+    states: PENDING_STATES,
+    example: () => ({ priority: 0 }),
+    appliesTo: isPending,
+    run: changePriority,
+  },
+  archive: {
+    label: "Archive",
+    icon: "archive",
+    verb: "archive",
+    appliesTo: (job) => isFinished(job) && !job.archived,
+    run: archive,
+  },
+  cancel: {
+    label: "Cancel",
+    icon: "close",
+    kind: "danger",
+    verb: "cancel",
+    example: () => ({ kill: true }),
+    appliesTo: (job) => !isFinished(job),
+    run: cancelJobs,
+  },
 };
 
+/** @type {JobAction[]} */
+const ALL_ACTIONS = Object.values(ACTIONS);
+
 /**
- * Runs an action on the jobs that it applies to and that the token can change. The dialog counts the other jobs.
+ * Runs an action on the jobs that the server selects. Resolves to whether the user confirmed.
  * @param {JobAction} action
- * @param {Job[]} jobs
- * @param {Content} [context] Describes the selection in the dialog.
+ * @param {JobSelection} selection
+ * @param {Content} [description] Describes the selection in the dialog.
  */
-export async function runAction(action, jobs, context) {
-  const applicable = jobs.filter(action.appliesTo);
-  const targets = applicable.filter(canChange);
-  if (targets.length > 0) {
-    const about = jobs.length > 1 ? [context ?? describeSelection(targets), describeSkipped(action, jobs)] : context;
-    return action.run(targets, about);
+export async function runAction(action, selection, description) {
+  const select = { ...selection, ...(action.states && { state: statesIn(action, selection).join() }) };
+  const { ids, omissions } = await dryRun(action.verb, select, action.example?.());
+  const jobs = await fetchJobs(ids, BRIEF_FIELDS);
+  if (jobs.length === 0) {
+    refreshSoon();
+    const cause = omissions.length > 0 ? `this skips ${omissions.join("; ")}` : "it applies to none of these jobs";
+    throw new Error(`cannot ${action.label.toLowerCase()}: ${cause}`);
   }
-  refreshSoon();
-  const reason = applicable.length > 0 && denial("changeJobs", applicable[0]);
-  throw new Error(reason || `cannot ${action.label.toLowerCase()}: no matching jobs remain`);
+
+  const skipped = omissions.map((omission) => h("p", {}, `This skips ${omission}.`));
+  /** @type {import("./bulk.js").Recheck} */
+  const recheck = async (confirmed) =>
+    (await dryRun(action.verb, { ...select, among: confirmed.join() }, action.example?.())).ids;
+  return action.run(jobs, { context: (description || skipped.length > 0) && [description, skipped], recheck });
 }
 
 /**
@@ -88,19 +159,45 @@ export function changeButton(targets, ...parameters) {
 }
 
 /**
- * Returns a button for each action that applies to at least one of the jobs.
- * @param {Job[]} jobs
- * @param {() => void} [onConfirmed]
+ * Returns the buttons of a job's panel. Like an ID in the CLI, they also reach a job that a selection would skip.
+ * @param {Job} job
  */
-export function actionButtons(jobs, onConfirmed) {
-  /** @type {JobAction[]} */
-  const actions = Object.values(ACTIONS);
-  return actions
-    .filter((action) => jobs.some(action.appliesTo))
-    .map((action) => {
-      const run = async () => (await runAction(action, jobs)) && onConfirmed?.();
-      return changeButton(jobs.filter(action.appliesTo), action.label, run, action);
-    });
+export function jobButtons(job) {
+  return ALL_ACTIONS.filter((action) => action.appliesTo(job)).map((action) =>
+    changeButton([job], action.label, () => action.run([job], {}), action),
+  );
+}
+
+/**
+ * Returns a button for each action that applies to at least one of the checked rows.
+ * @param {Job[]} rows
+ * @param {() => void} onConfirmed
+ */
+export function rowButtons(rows, onConfirmed) {
+  return ALL_ACTIONS.map((action) => {
+    /** @param {Job} job */
+    const applies = (job) => action.appliesTo(job) && (action.states?.includes(job.state) ?? true);
+    const jobs = rows.filter(applies);
+    const run = async () => {
+      const others = rows.filter((job) => !applies(job));
+      const description = rows.length > 1 && [describeSelection(jobs), describeSkipped(action, others)];
+      if (await runAction(action, { among: idsOf(jobs).join() }, description)) onConfirmed();
+    };
+    return jobs.length > 0 && changeButton(jobs, action.label, run, action);
+  });
+}
+
+/**
+ * Returns a button for each action that can apply to the jobs of a whole list.
+ * @param {JobSelection} selection
+ * @param {() => void} onConfirmed
+ */
+export function listButtons(selection, onConfirmed) {
+  const description = () => h("p", {}, "The jobs that match this list's filters, on all pages");
+  return ALL_ACTIONS.filter((action) => !action.states || statesIn(action, selection).length > 0).map((action) => {
+    const run = async () => (await runAction(action, selection, description())) && onConfirmed();
+    return changeButton([{ queue: selection.queue }], action.label, run, action);
+  });
 }
 
 /** @param {Job} job */
@@ -119,27 +216,23 @@ export async function rerun(job) {
 
 /**
  * @param {JobAction} action
- * @param {Job[]} jobs
+ * @param {JobSelection} selection
  */
-function describeSkipped(action, jobs) {
-  /** @type {Map<string, number>} */
-  const counts = new Map();
-  for (const job of jobs) {
-    const reason = skipReason(action, job);
-    if (reason) counts.set(reason, (counts.get(reason) ?? 0) + 1);
-  }
-  return [...counts].map(([reason, amount]) => h("p", {}, `This skips ${count(amount, "job")}: ${reason}.`));
+function statesIn({ states = [] }, { state }) {
+  return states.filter((name) => !state || state.split(",").includes(name));
 }
 
 /**
  * @param {JobAction} action
- * @param {Job} job
+ * @param {Job[]} jobs The checked rows to which the action does not apply.
  */
-function skipReason(action, job) {
-  if (action.appliesTo(job)) return canChange(job) ? null : "not permitted for your token";
-  if (job.continued_as) return "continued, so select the workflow's latest job instead";
-  if (job.replaced_by) return "replaced";
-  return job.archived && action === ACTIONS.archive ? "already archived" : stateLabel(job.state);
+function describeSkipped(action, jobs) {
+  const alike = Map.groupBy(jobs, (job) => {
+    if (job.continued_as) return "continued, so select the workflow's latest job instead";
+    if (job.replaced_by || job.isReplaced) return "replaced";
+    return job.archived && action === ACTIONS.archive ? "already archived" : stateLabel(job.state);
+  });
+  return [...alike].map(([reason, { length }]) => h("p", {}, `This skips ${count(length, "job")}: ${reason}.`));
 }
 
 /** @param {import("../shared/permissions.js").Target} target */
@@ -148,39 +241,38 @@ function canChange(target) {
 }
 
 /** @type {JobAction["run"]} */
-async function retry(selected, context) {
-  const isSelection = Boolean(context);
-  const skipped = isSelection ? await findReceivedFailures(selected) : [];
-  const skippedIds = new Set(idsOf(skipped));
-  const jobs = selected.filter((job) => !skippedIds.has(job.id));
-  if (jobs.length === 0) {
-    throw new Error(
-      "cannot retry: parent workflows have received these failures; retry the parents, or each job alone",
-    );
-  }
-
+async function retry(jobs, { context, recheck }) {
   const dependents = await findEndedDependents(jobs);
-  const all = [...jobs, ...dependents];
-  const callbacks = await findEndedCallbacks(all);
-  const question = `Retry ${describeJobs(jobs)}${dependents.length > 0 ? ` and ${count(dependents.length, "dependent job")}` : ""}?`;
-  const about = [
-    context,
-    affectedJobs("These dependent jobs could not run, and will also be retried:", dependents),
-    affectedJobs(
-      "These callbacks of the same groups could not run. They might belong to other batches, so retry them separately:",
-      callbacks,
-    ),
-    affectedJobs("These jobs are skipped, because their parents have received their failures:", skipped),
-  ];
-
+  const callbacks = await findEndedCallbacks([...jobs, ...dependents]);
   const check = await checkRetry(jobs);
-  if (all.length + callbacks.length > 1 || isSelection || check.failures.length > 0) {
-    const answer = await confirmRetry({ question, verb: `Retry ${describeJobs(all)}`, about }, check);
-    if (Array.isArray(answer)) return chooseRestart(answer);
-    if (!answer) return false;
+
+  // A selection covers the same jobs as in the CLI, unless the user asks for more.
+  let added = context ? [] : dependents;
+  let isConfirmed = !context && jobs.length + dependents.length + callbacks.length + check.failures.length === 1;
+  const label = count(dependents.length, "dependent job");
+  const offer = button(`Retry with ${label}`, () => {
+    [added, isConfirmed] = [dependents, true];
+    offer.closest("dialog")?.close();
+  });
+
+  if (!isConfirmed) {
+    const about = [
+      context,
+      affectedJobs(`These dependent jobs could not run${context ? "" : ", and will also be retried"}:`, dependents),
+      added.length < dependents.length && h("p", {}, offer),
+      affectedJobs(
+        "These callbacks of the same groups could not run. They might belong to other batches, so retry them separately:",
+        callbacks,
+      ),
+    ];
+    const question = `Retry ${describeJobs(jobs)}${added.length > 0 ? ` and ${label}` : ""}?`;
+    const answer = await confirmRetry({ question, verb: `Retry ${describeJobs([...jobs, ...added])}`, about }, check);
+    if (Array.isArray(answer)) return chooseRestart(answer, recheck);
+    if (!answer && !isConfirmed) return false;
   }
 
-  const result = await requeue(idsOf(all), ["failed", "canceled"]);
+  const withAdded = recheck && (async () => [...(await recheck(idsOf(jobs))), ...idsOf(added)].sort((a, b) => a - b));
+  const result = await requeue(idsOf([...jobs, ...added]), ["failed", "canceled"], "retry", withAdded);
   // A retry cannot be undone, but a hold stops the jobs that have not started yet.
   report(result, {
     verb: "retry",
@@ -191,56 +283,45 @@ async function retry(selected, context) {
   return true;
 }
 
-/**
- * Returns the children whose parents may have compensated for their failures. The server skips those in a selection, but
- * the UI sends the IDs that the user has confirmed.
- * @param {Job[]} jobs
- */
-async function findReceivedFailures(jobs) {
-  const children = jobs.filter((job) => job.parent);
-  // No list names the owner of a failure, so each child needs its own request.
-  const details = await readEach(children, ({ id }) => /** @type {Promise<Job>} */ (ask(`/v1/jobs/${id}`)));
-  return details.filter((child) => child.failure_owner);
-}
-
 /** @type {JobAction["run"]} */
-async function unhold(jobs, context) {
+async function unhold(jobs, { context, recheck }) {
   if (context && !(await confirmPlain("Unhold", jobs, context))) return false;
-  const result = await requeue(idsOf(jobs), ["on_hold"], "unhold");
+  const result = await requeue(idsOf(jobs), ["on_hold"], "unhold", recheck);
   report(result, { verb: "unhold", outcome: "no longer on hold", undo: () => holdAgain(result.changed) });
   return true;
 }
 
 /** @type {JobAction["run"]} */
-async function retryNow(jobs, context) {
+async function retryNow(jobs, { context, recheck }) {
   const about = [context, h("p", {}, "The jobs skip the rest of their backoff delay.")];
   const question = `Retry ${describeJobs(jobs)} now?`;
   if (context && !(await confirm(question, "Retry now", null, { about }))) return false;
-  report(await requeue(idsOf(jobs), ["retrying"]), { verb: "retry", outcome: "queued for retry" });
+  report(await requeue(idsOf(jobs), ["retrying"], "retry", recheck), { verb: "retry", outcome: "queued for retry" });
   return true;
 }
 
 /** @type {JobAction["run"]} */
-async function startNow(jobs, context) {
+async function startNow(jobs, { context, recheck }) {
   const about = [context, h("p", {}, "This discards the scheduled start time, and cannot be undone.")];
   if (!(await confirm(`Start ${describeJobs(jobs)} now?`, "Start now", null, { about }))) return false;
-  report(await requeue(idsOf(jobs), ["scheduled"]), { verb: "start", outcome: "queued" });
+  report(await requeue(idsOf(jobs), ["scheduled"], "retry", recheck), { verb: "start", outcome: "queued" });
   return true;
 }
 
 /** @type {JobAction["run"]} */
-async function reschedule(jobs, context) {
+async function reschedule(jobs, { context, recheck }) {
   const previous = jobs[0].ready_at;
   const suggested = new Date(previous ?? now() + HOUR_MS);
   const value = new Date(suggested.getTime() - suggested.getTimezoneOffset() * 60_000).toISOString().slice(0, 16);
   const field = { name: "start", label: "Start time", type: "datetime-local", value };
-  /** @type {(ids: number[], at: number) => ReturnType<typeof applyBulk>} */
-  const moveTo = (ids, at) => applyBulk("edit", ids, { set: { run_at_ms: at }, states: ["scheduled", "waiting"] });
+  /** @type {(ids: number[], at: number, options?: object) => ReturnType<typeof applyBulk>} */
+  const moveTo = (ids, at, options) =>
+    applyBulk("edit", ids, { set: { run_at_ms: at }, states: ["scheduled", "waiting"], ...options });
   /** @param {Record<string, string>} values */
   const save = async ({ start }) => {
     const at = Date.parse(start);
     if (Number.isNaN(at)) throw new Error("Enter a date and a time.");
-    const result = await moveTo(idsOf(jobs), at);
+    const result = await moveTo(idsOf(jobs), at, { recheck });
     const undo =
       previous !== null && jobs.every((job) => job.ready_at === previous)
         ? async () =>
@@ -252,9 +333,9 @@ async function reschedule(jobs, context) {
 }
 
 /** @type {JobAction["run"]} */
-async function hold(jobs, context) {
+async function hold(jobs, { context, recheck }) {
   if (context && !(await confirmPlain("Hold", jobs, context))) return false;
-  const result = await applyBulk("bury", idsOf(jobs));
+  const result = await applyBulk("hold", idsOf(jobs), { recheck });
   // Unholding would start a failed job instead of restoring its failure.
   const isReversible = jobs.every(isPending);
   const undo = async () =>
@@ -264,7 +345,7 @@ async function hold(jobs, context) {
 }
 
 /** @type {JobAction["run"]} */
-async function changePriority(jobs, context) {
+async function changePriority(jobs, { context, recheck }) {
   const field = {
     name: "priority",
     label: "Priority: high, normal, low, or a number (lower numbers run first)",
@@ -281,22 +362,22 @@ async function changePriority(jobs, context) {
   }
   /** @param {Record<string, string>} values */
   const save = async ({ priority }) => {
-    const result = await applyBulk("priority", idsOf(jobs), { priority: typed(priority) });
+    const result = await applyBulk("priority", idsOf(jobs), { priority: typed(priority), recheck });
     report(result, { verb: "change the priority of", outcome: "reprioritized", undo });
   };
   return Boolean(await form(`Change the priority of ${describeJobs(jobs)}`, "Save", [field], save, { about: context }));
 }
 
 /** @type {JobAction["run"]} */
-async function archive(jobs, context) {
+async function archive(jobs, { context, recheck }) {
   if (context && !(await confirmPlain("Archive", jobs, context))) return false;
-  report(await applyBulk("archive", idsOf(jobs)), { verb: "archive", outcome: "archived" });
+  report(await applyBulk("archive", idsOf(jobs), { recheck }), { verb: "archive", outcome: "archived" });
   return true;
 }
 
 /** @param {number[]} ids */
 async function holdAgain(ids) {
-  return describeUndo("Held", await applyBulk("bury", ids, { states: PENDING_STATES }), ids.length);
+  return describeUndo("Held", await applyBulk("hold", ids, { states: PENDING_STATES }), ids.length);
 }
 
 /**

@@ -5,10 +5,14 @@ import { count, digits, h } from "../shared/dom.js";
 import { icon } from "../shared/icons.js";
 import { stateLabel, STATES, sum, toneOf } from "../shared/job-state.js";
 import { withFilters } from "../shared/routes.js";
-import { impliesArchived, stateSelectionOf } from "./search-query.js";
+import { impliesArchived, membersOf, stateSelectionOf } from "./search-query.js";
 import { timeSelect } from "../shared/time-select.js";
 
 const SORT_ORDERS = { "": "Newest first", oldest: "Oldest first", next: "Next to run first" };
+const MEMBERS = { batch: "Current batch", current: "All batches", all: "All batches, with replaced jobs" };
+
+/** @type {Record<string, Params>} The parameters that are removed with a filter. */
+const DEPENDENT_PARAMS = { group: { members: null }, filter: { cause: null } };
 
 /** With more queues, the user selects a queue in the search box instead. */
 const MAX_QUEUE_OPTIONS = 200;
@@ -42,8 +46,9 @@ export function stateTabs(route, counts) {
 /**
  * @param {Route} route
  * @param {string[]} queueNames
+ * @param {Record<string, string>} columnOrders
  */
-export function filterControls(route, queueNames) {
+export function filterControls(route, queueNames, columnOrders) {
   const { query } = route;
   /** @type {(name: string) => (value: string) => void} */
   const setFilter = (name) => (value) => {
@@ -59,9 +64,10 @@ export function filterControls(route, queueNames) {
     onchange: () => setFilter("archived")(includesArchived ? "" : "true"),
   });
   return [
+    query.get("group") && select("Batches", MEMBERS, membersOf(query), setFilter("members")),
     select("Queue", { "": "All queues", ...Object.fromEntries(queues) }, queue, setFilter("queue")),
     timeSelect(route, "Any time"),
-    select("Order", SORT_ORDERS, query.get("sort") ?? "", setFilter("sort")),
+    select("Order", { ...SORT_ORDERS, ...columnOrders }, query.get("sort") ?? "", setFilter("sort")),
     h("label.archived", {}, archived, "Archived"),
     filterChips(route),
   ];
@@ -74,12 +80,14 @@ export function filterControls(route, queueNames) {
 function filterChips(route) {
   const { state } = stateSelectionOf(route.query);
   const hasTab = STATES.some((name) => name === state);
-  return ["state", "status", "group", "worker", "name", "tenant", "index", "ids", "q"].map((name) => {
+  return ["state", "status", "group", "worker", "name", "tenant", "index", "ids", "filter", "q"].map((name) => {
     const value = route.query.get(name);
     if (!value || (hasTab && (name === "state" || name === "status"))) return null;
-    const label = { q: value, ids: count(value.split(",").length, "selected job") }[name] ?? `${name}: ${value}`;
+    const cause = route.query.get("cause") ?? value;
+    const label =
+      { q: value, filter: cause, ids: count(value.split(",").length, "selected job") }[name] ?? `${name}: ${value}`;
     const properties = {
-      href: withFilters(route, { [name]: null }),
+      href: withFilters(route, { [name]: null, ...DEPENDENT_PARAMS[name] }),
       "aria-label": `${label} (remove filter)`,
       "data-key": name,
     };

@@ -1,9 +1,10 @@
 // One page of the job list. Rows stay in place while the user works with them, even if the search results change.
 
 import { QueryCache } from "../shared/cache.js";
-import { BRIEF_FIELDS, fetchJobs, idsOf, scanJobs } from "../shared/job-queries.js";
+import { BRIEF_FIELDS, fetchWithReplaced, idsOf, scanJobs } from "../shared/job-queries.js";
 import { endOf } from "../shared/range.js";
 import { selectionOf } from "./search-query.js";
+import { loadPreviews, MAX_SORTED_JOBS, previewsOf, sortedColumn, sortRows } from "./sweep-values.js";
 
 export const PAGE_ROWS = 50;
 
@@ -26,6 +27,7 @@ export class JobList {
   /** If no job matches, the number of archived jobs that match, up to one more than a page. */
   archivedMatches = 0;
   isLoaded = false;
+  isTooLongToSort = false;
   /** @type {QueryCache<JobPage>} */
   #matches = new QueryCache();
   #query;
@@ -56,6 +58,7 @@ export class JobList {
   /** Returns the `after` parameter of the previous page, or `null` for the first page. */
   async previousCursor() {
     if (this.order === "priority") return null;
+    if (sortedColumn(this.#query.get("sort"))) return Math.max(0, Number(this.#query.get("after")) - PAGE_ROWS) || null;
     const [order, step] = this.order === "newest" ? ["id", 1] : ["newest", -1];
     const after = this.rows[0]?.id ?? Number(this.#query.get("after")) - step;
     // One additional job reveals whether the previous page is the first page.
@@ -68,6 +71,8 @@ export class JobList {
   }
 
   async #search() {
+    const sort = this.#query.get("sort");
+    if (sort && sortedColumn(sort)) return this.#searchSorted(sort);
     if (this.selection.ids) return scanJobs({ ...this.selection, fields: "id" });
     const after = this.#query.get("after") ?? (this.order === "newest" ? await endOf(this.#query) : null);
     const params = { ...this.selection, order: this.order, after, fields: "id" };
@@ -80,12 +85,29 @@ export class JobList {
   }
 
   /**
+   * The cursor of a sorted list is the number of preceding rows.
+   * @param {string} sort
+   * @returns {Promise<JobPage>}
+   */
+  async #searchSorted(sort) {
+    const { jobs } = await scanJobs({ ...this.selection, fields: "id,changed_at" }, { maxJobs: MAX_SORTED_JOBS + 1 });
+    this.isTooLongToSort = jobs.length > MAX_SORTED_JOBS;
+    if (this.isTooLongToSort) return { jobs: [], next: null };
+
+    await loadPreviews(jobs);
+    const sorted = sortRows(jobs, sort, (job, column) => previewsOf(job).get(column)?.text);
+    const end = Number(this.#query.get("after")) + PAGE_ROWS;
+    return { jobs: sorted.slice(end - PAGE_ROWS, end), next: end < sorted.length ? String(end) : null };
+  }
+
+  /**
    * Reads the current state of the jobs. A row whose job was deleted remains, marked as missing.
    * @param {Job[]} jobs
    * @returns {Promise<Job[]>}
    */
   async #load(jobs) {
-    const byId = new Map((await fetchJobs(idsOf(jobs), ROW_FIELDS)).map((job) => [job.id, job]));
+    const rows = await fetchWithReplaced(idsOf(jobs), ROW_FIELDS, this.selection.group);
+    const byId = new Map(rows.map((job) => [job.id, job]));
     return jobs.flatMap((job) => byId.get(job.id) ?? (job.state ? { ...job, missing: true } : []));
   }
 }

@@ -6,12 +6,17 @@ import { jobBadge } from "../shared/job-state.js";
 import { isCommand } from "../shared/job-text.js";
 import { styled } from "../shared/render.js";
 import { href, jobHref } from "../shared/routes.js";
-import { SweepResults } from "./sweep-results.js";
+import { canBeInSweep } from "./sweep-results.js";
+import { loadPreviews } from "./sweep-values.js";
 import { limitsOf, liveMemory, memoryTaken, runTime } from "../shared/usage.js";
 import { QueuePositions } from "../shared/wait-estimate.js";
 import { fetchWorkerWarnings } from "../workers/worker-status.js";
 
+/** @typedef {import("./sweep-results.js").SweepColumns} SweepColumns */
+
 export class JobTable {
+  /** Whether the user has extended the selection to every job that matches the list's filters. */
+  selectsAllMatching = false;
   /** @type {Map<number, Job>} The selection can include jobs on other pages. */
   selected = new Map();
   /** @type {Job[]} */
@@ -21,9 +26,6 @@ export class JobTable {
   #positions = new QueuePositions();
   #memory = liveMemory();
   #hasMemoryColumn = true;
-  #results = new SweepResults();
-  /** @type {string[]} */
-  #resultColumns = [];
   /** @type {Map<string | null, string>} */
   #workerWarnings = new Map();
   #onSelect;
@@ -38,20 +40,23 @@ export class JobTable {
    * @param {Job[]} rows
    */
   async refreshDetails(rows) {
-    await Promise.allSettled([this.#positions.refresh(rows), this.#memory.refresh(rows), this.#results.refresh(rows)]);
+    await Promise.allSettled([
+      this.#positions.refresh(rows),
+      this.#memory.refresh(rows),
+      loadPreviews(rows.filter(canBeInSweep)),
+    ]);
     this.#workerWarnings = await fetchWorkerWarnings(rows);
   }
 
   /**
    * @param {Job[]} rows
-   * @param {{ openId: number | undefined, timeColumn: "Submitted" | "Finished" }} options
+   * @param {{ openId: number | undefined, timeColumn: "Submitted" | "Finished", sweep: SweepColumns }} options
    */
-  build(rows, { openId, timeColumn }) {
+  build(rows, { openId, timeColumn, sweep }) {
     this.#rows = rows;
-    this.#resultColumns = this.#results.columns(rows);
     // Only the workers that run commands measure memory, unless an application reports it.
     this.#hasMemoryColumn = rows.some((job) => isCommand(job.kind) || Boolean(job.peak_ram_mb));
-    for (const job of rows) if (this.selected.has(job.id)) this.selected.set(job.id, job);
+    for (const job of rows) if (this.selectsAllMatching || this.selected.has(job.id)) this.selected.set(job.id, job);
     const isAllSelected = rows.every((job) => this.selected.has(job.id));
     const selectAll = h("input", {
       type: "checkbox",
@@ -59,39 +64,40 @@ export class JobTable {
       checked: isAllSelected,
       onclick: () => this.setSelected(rows, !isAllSelected),
     });
-    /** @type {[string, Content][]} */
-    const columns = [
-      ["check", [selectAll, h("span.visually-hidden", {}, "Select")]],
-      ["id", "ID"],
-      ["status", "State"],
-      ["job", "Job"],
+    /** @type {(name: string, title: Content) => HTMLElement} */
+    const header = (name, title) => h(`th.${name}`, { scope: "col" }, title);
+    const headers = [
+      header("check", [selectAll, h("span.visually-hidden", {}, "Select")]),
+      header("id", "ID"),
+      header("status", "State"),
+      header("job", "Job"),
+      sweep.headers(),
+      header("queue", "Queue"),
+      header("timing", "Run time"),
+      this.#hasMemoryColumn && header("memory", "Memory"),
+      header("time", timeColumn),
     ];
-    for (const name of this.#resultColumns) columns.push(["result", h("div.truncate", { title: name }, name)]);
-    columns.push(["queue", "Queue"], ["timing", "Run time"]);
-    if (this.#hasMemoryColumn) columns.push(["memory", "Memory"]);
-    columns.push(["time", timeColumn]);
     const body = rows.map((job) =>
       this.#row(
         job,
         job.id === openId,
         timeColumn === "Submitted" ? job.received_at : (job.ended_at ?? job.failed_at ?? job.changed_at),
+        sweep,
       ),
     );
     const table = h(
-      "table.job-table",
+      sweep.columns.length > 0 ? "table.job-table.sweep" : "table.job-table",
       { "aria-label": "Jobs" },
-      h(
-        "thead",
-        {},
-        h(
-          "tr",
-          {},
-          columns.map(([name, title]) => h(`th.${name}`, { scope: "col" }, title)),
-        ),
-      ),
+      h("thead", {}, h("tr", {}, headers)),
       h("tbody", {}, body),
     );
-    return styled(table, { "--id-digits": Math.max(4, ...rows.map((job) => String(job.id).length)) });
+    const idDigits = Math.max(4, ...rows.map((job) => String(job.id).length));
+    return h("div.job-rows", {}, styled(table, { "--id-digits": idDigits, "--sweep-columns": sweep.columns.length }));
+  }
+
+  clearSelection() {
+    this.selectsAllMatching = false;
+    this.selected.clear();
   }
 
   /**
@@ -99,6 +105,7 @@ export class JobTable {
    * @param {boolean} isSelected
    */
   setSelected(jobs, isSelected) {
+    this.selectsAllMatching = false;
     for (const job of jobs) {
       if (isSelected) this.selected.set(job.id, job);
       else this.selected.delete(job.id);
@@ -125,8 +132,9 @@ export class JobTable {
    * @param {Job} job
    * @param {boolean} isOpen
    * @param {number} time
+   * @param {SweepColumns} sweep
    */
-  #row(job, isOpen, time) {
+  #row(job, isOpen, time, sweep) {
     const limits = limitsOf(job);
     const details = jobDetails(job, {
       position: this.#positions.describe(job),
@@ -154,14 +162,15 @@ export class JobTable {
         h(
           "div.job-title",
           {},
+          job.isReplaced && h("span.badge.canceled", {}, "replaced"),
           h("span.truncate", {}, jobTitle(job)),
           job.groups
             .slice(0, 2)
             .map((group) => h("a.tag", { href: href("jobs", { group }), title: `Group ${group}` }, group)),
         ),
-        h("div.details.truncate", {}, details, this.#results.summary(job, this.#resultColumns)),
+        h("div.details.truncate", {}, details, sweep.summary(job)),
       ),
-      this.#results.cells(job, this.#resultColumns),
+      sweep.cells(job),
       h("td.queue", {}, job.queue),
       h("td.timing", {}, runTime(job, limits)),
       this.#hasMemoryColumn && h("td.memory", {}, memoryTaken(job, limits, this.#memory.of(job))),

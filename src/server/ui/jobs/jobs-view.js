@@ -1,13 +1,12 @@
 // The Jobs view: a filtered list of jobs, and optionally one job in a panel next to the list.
 
 import { ask, Refusal } from "../shared/api.js";
-import { selectJobs } from "./bulk.js";
 import { QueryCache } from "../shared/cache.js";
 import { button, emptyState, pageHeader } from "../shared/controls.js";
 import { count, digits, firstCommand, h, refreshSoon } from "../shared/dom.js";
 import { groupCard, loadGroup } from "../groups/group-progress.js";
 import { latest } from "../shared/health.js";
-import { actionButtons } from "./job-actions.js";
+import { listButtons, rowButtons } from "./job-actions.js";
 import { filterControls, stateTabs } from "./job-filters.js";
 import { JobList, PAGE_ROWS } from "./job-list.js";
 import { JobPanel } from "../job-panel/job-panel.js";
@@ -17,6 +16,9 @@ import { atTime, ranged } from "../shared/range.js";
 import { render } from "../shared/render.js";
 import { href, queryString, withFilters } from "../shared/routes.js";
 import { newJob } from "./submit.js";
+import { downloadCsv } from "./sweep-export.js";
+import { SweepColumns } from "./sweep-results.js";
+import { MAX_SORTED_JOBS } from "./sweep-values.js";
 
 /** The server counts jobs by queue and state, so the tabs have no counts if the URL has any other parameter. */
 const COUNTED_PARAMS = ["queue", "state", "status", "sort", "after"];
@@ -44,7 +46,7 @@ export class JobsView {
   route(route) {
     const previous = this.#route.query;
     this.#route = route;
-    if (differs(previous, route.query, ["after"])) this.#table.selected.clear();
+    if (differs(previous, route.query, ["after"])) this.#table.clearSelection();
     if (previous.get("group") !== route.query.get("group")) this.#group = null;
     if (differs(previous, route.query, [])) this.#reload();
     this.#open(/^\d+$/.test(route.path[1] ?? "") ? Number(route.path[1]) : null);
@@ -123,14 +125,16 @@ export class JobsView {
   }
 
   #showCurrentJobs() {
-    this.#table.selected.clear();
+    this.#table.clearSelection();
     this.#reload();
     this.#render();
     refreshSoon();
   }
 
   #render() {
-    const { rows, newJobs } = this.#list;
+    const { rows, newJobs, selection } = this.#list;
+    const sweep = new SweepColumns(rows, this.#route);
+    const download = () => downloadCsv(selection, this.#route.query.get("sort"));
     const timeColumn = ranged(this.#route.query) ? "Finished" : "Submitted";
     const newJobsLabel = newJobs >= PAGE_ROWS ? `${PAGE_ROWS}+ new jobs` : count(newJobs, "new job");
     const showNew =
@@ -138,14 +142,21 @@ export class JobsView {
       h("button.quiet.new-jobs", { type: "button", onclick: () => this.#showCurrentJobs() }, `Show ${newJobsLabel}`);
     render(
       this.#content,
-      this.#group && groupCard(this.#group),
+      // The card counts the current batch, and must not stand above other jobs.
+      selection.members === "batch" && this.#group && groupCard(this.#group),
       h(
         "section.card",
         { "aria-label": "List of jobs", "data-key": "list of jobs" },
         stateTabs(this.#route, this.#counts()),
-        h("div.filters", {}, filterControls(this.#route, this.#queues?.map(({ name }) => name) ?? []), showNew),
+        h(
+          "div.filters",
+          {},
+          filterControls(this.#route, this.#queues?.map(({ name }) => name) ?? [], sweep.orders()),
+          sweep.columns.length > 0 && button("Download CSV", download),
+          showNew,
+        ),
         rows.length > 0
-          ? [this.#table.build(rows, { openId: this.#panel?.id, timeColumn }), this.#footer()]
+          ? [this.#table.build(rows, { openId: this.#panel?.id, timeColumn, sweep }), this.#footer()]
           : h("div", { role: "status" }, this.#emptyState()),
       ),
       this.#table.selected.size > 0 && this.#selectionBar(),
@@ -185,6 +196,10 @@ export class JobsView {
     const link = (url, label) => h("a.button", { href: url }, label);
     if (this.#searchError) return emptyState("warning", "Invalid search", h("p", {}, this.#searchError));
     if (!isLoaded) return h("p.loading", {}, "Searching…");
+    if (this.#list.isTooLongToSort) {
+      const hint = h("p", {}, "Narrow the search, or use ", h("code", {}, "raftq list --sort"), ".");
+      return emptyState("warning", `Cannot sort more than ${count(MAX_SORTED_JOBS, "job")}`, hint);
+    }
     if (next)
       return emptyState(
         "search",
@@ -204,6 +219,10 @@ export class JobsView {
         "No matching jobs",
         link(href("jobs", Object.fromEntries(atTime(query, {}))), "Search at any time"),
       );
+    if (this.#list.selection.members === "batch") {
+      const allBatches = link(withFilters(this.#route, { members: "current" }), "Show all batches");
+      return emptyState("search", "No matching jobs in the current batch", allBatches);
+    }
     if (query.size > 0) return emptyState("search", "No matching jobs", link("#/jobs", "Show all jobs"));
     return emptyState(
       "jobs",
@@ -214,23 +233,26 @@ export class JobsView {
   }
 
   #selectionBar() {
-    const { selected } = this.#table;
+    const { selected, selectsAllMatching } = this.#table;
     const { rows, next, selection } = this.#list;
-    const hasOtherPages = next !== null || this.#route.query.has("after");
-    const canExtend = hasOtherPages && selected.size <= rows.length && rows.every((job) => selected.has(job.id));
+    const hasOtherPages = (next !== null || this.#route.query.has("after")) && !selection.ids;
+    const canExtend = hasOtherPages && !selectsAllMatching && rows.every((job) => selected.has(job.id));
+    const extend = () => {
+      this.#table.selectsAllMatching = true;
+      this.#render();
+    };
+    const onConfirmed = () => this.#showCurrentJobs();
+
     return h(
       "div.selection-bar",
       { role: "group", "aria-label": "Selected jobs", "data-key": "selected jobs" },
-      h("b", {}, `${digits(selected.size)} selected`),
-      canExtend &&
-        button("Select all matching", async () => this.#table.setSelected(await selectJobs(selection), true), {
-          kind: "quiet",
-        }),
+      h("b", {}, selectsAllMatching ? "All matching jobs selected" : `${digits(selected.size)} selected`),
+      canExtend && button("Select all matching", extend, { kind: "quiet" }),
       button("Clear", () => this.#table.setSelected([...selected.values()], false), { kind: "quiet" }),
       h(
         "div.actions",
         {},
-        actionButtons([...selected.values()], () => this.#showCurrentJobs()),
+        selectsAllMatching ? listButtons(selection, onConfirmed) : rowButtons([...selected.values()], onConfirmed),
       ),
     );
   }

@@ -37,9 +37,7 @@ export function searchHref(text, { path, query }) {
     params[name] = bare ?? quoted.replace(/\\(.)/g, "$1");
     return "";
   });
-  // A number in quotes is text to search for, such as an order number.
-  const q = words.trim().replace(/^"(\d+)"$/, "$1");
-  return href("jobs", { ...params, q, after: null, ids: null });
+  return href("jobs", { ...params, q: words.trim(), after: null, ids: null });
 }
 
 /**
@@ -49,14 +47,26 @@ export function searchHref(text, { path, query }) {
 export function selectionOf(query) {
   /** @type {JobSelection} */
   const selection = stateSelectionOf(query);
-  for (const name of ["ids", "queue", "group", "worker", "name", "tenant", "index"]) {
+  for (const name of ["ids", "queue", "group", "worker", "name", "tenant", "index", "filter"]) {
     const value = query.get(name);
     if (value) selection[name] = value;
   }
+  if (selection.group) selection.members = membersOf(query);
+  // Only the list of a cause has a `filter`, and a cause counts no replaced jobs.
+  else if (selection.filter) selection.members = "current";
+
   const text = query.get("q")?.trim();
   if (text) selection.search = text;
   if (query.get("archived") || impliesArchived(query)) selection.archived = "true";
   return withFilter(selection, ended(query));
+}
+
+/**
+ * Returns which of a group's jobs a URL asks for. By default, they are the jobs that the group's card counts.
+ * @param {URLSearchParams} query
+ */
+export function membersOf(query) {
+  return query.get("members") || "batch";
 }
 
 /**

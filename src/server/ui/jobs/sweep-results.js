@@ -1,98 +1,121 @@
-// The parameters and results of a sweep's jobs, as the job list shows them.
-//
-// A result is part of `ops`, which is too large to read on every refresh. The result of a succeeded job never changes,
-// so each is read once, and only a preview is retained.
+// The columns in which the job list shows the parameters and results of a sweep.
 
-import { number, plain } from "../shared/api.js";
-import { joined } from "../shared/controls.js";
-import { h, shorten } from "../shared/dom.js";
-import { batches, fetchJobs, idsOf } from "../shared/job-queries.js";
-import { isText } from "../shared/json-view.js";
+import { h } from "../shared/dom.js";
+import { withFilters } from "../shared/routes.js";
+import { headings, previewsOf, sortedColumn } from "./sweep-values.js";
 
-const MAX_COLUMNS = 4;
-/** More fields would not fit on a row's line. */
-const MAX_FIELDS = 12;
-const JOBS_PER_REQUEST = 10;
+/** For the parameters, and again for the results. A download has all columns. */
+const MAX_COLUMNS = 12;
 const SIGNIFICANT_DIGITS = 6;
+/** A longer number would not fit into its column. */
+const MAX_FIXED_LENGTH = 10;
 
-/** @typedef {Map<string, { text: string, title: string }>} Previews The values by their names. */
+/** @param {Job} job */
+export function canBeInSweep(job) {
+  return !job.missing && (job.index !== null || job.groups.length > 0);
+}
 
-export class SweepResults {
-  /** @type {Map<number, { params: Previews, result: Previews }>} */
-  #jobs = new Map();
-
-  /** @param {Job[]} rows */
-  async refresh(rows) {
-    const ids = idsOf(rows.filter((job) => job.index !== null && job.state === "succeeded" && !job.missing));
-    this.#jobs = new Map([...this.#jobs].filter(([id]) => ids.includes(id)));
-
-    const unread = ids.filter((id) => !this.#jobs.has(id));
-    for (const batch of batches(unread, JOBS_PER_REQUEST)) {
-      for (const { id, params, ops } of await fetchJobs(batch, "id,params,ops")) {
-        this.#jobs.set(id, { params: previews(params), result: previews(ops.at(-1)?.result) });
-      }
-    }
-  }
+export class SweepColumns {
+  /** @type {{ column: string, heading: string, format: (text: string) => string }[]} */
+  columns = [];
+  #route;
 
   /**
-   * Returns the fields of the results that get a column. A list that also has other jobs gets none.
+   * A list that mixes a sweep with other jobs gets no columns.
    * @param {Job[]} rows
+   * @param {Route} route
    */
-  columns(rows) {
-    if (rows.some((job) => job.index === null)) return [];
-    const names = rows.flatMap(({ id }) => [...(this.#jobs.get(id)?.result.keys() ?? [])]);
-    return [...new Set(names)].slice(0, MAX_COLUMNS);
+  constructor(rows, route) {
+    this.#route = route;
+    const sorted = sortedColumn(route.query.get("sort"));
+    const sharesGroup = rows[0]?.groups.some((group) => rows.every((job) => job.groups.includes(group)));
+    if (!sorted && !route.query.get("group") && !sharesGroup && rows.some((job) => job.index === null)) return;
+
+    const previews = rows.map(previewsOf);
+    const present = [...new Set(previews.flatMap((values) => [...values.keys()]))].sort();
+    const first = ["params", "result"].flatMap((field) =>
+      present.filter((column) => column.startsWith(field)).slice(0, MAX_COLUMNS),
+    );
+    const columns = [...new Set(sorted ? [...first, sorted] : first)].sort();
+
+    this.columns = headings(columns).map((heading, index) => {
+      const column = columns[index];
+      const numbers = previews
+        .map((values) => values.get(column))
+        .flatMap((value) => (value?.isNumber ? value.text : []));
+      return { column, heading, format: numberFormat(numbers) };
+    });
+  }
+
+  /** Returns the labels of the orders that the columns offer, by the value of the `sort` parameter. */
+  orders() {
+    const orders = this.columns.flatMap(({ column, heading }) => [
+      [column, `Lowest ${heading} first`],
+      [`-${column}`, `Highest ${heading} first`],
+    ]);
+    return /** @type {Record<string, string>} */ (Object.fromEntries(orders));
+  }
+
+  headers() {
+    const sort = this.#route.query.get("sort");
+    return this.columns.map(({ column, heading }) => {
+      const order = { [column]: "ascending", [`-${column}`]: "descending" }[sort ?? ""];
+      const href = withFilters(this.#route, { sort: order === "ascending" ? `-${column}` : column });
+      const link = h("a", { href, title: `Sort by ${column}` }, h("span.truncate", {}, heading));
+      return h("th.result", { scope: "col", "aria-sort": order }, link);
+    });
+  }
+
+  /** @param {Job} job */
+  cells(job) {
+    return this.columns.map(({ column, format }) => {
+      const value = previewsOf(job).get(column);
+      return h("td.result", { title: value?.text }, value?.isNumber ? format(value.text) : value?.text);
+    });
   }
 
   /**
+   * Returns a succeeded job's result and parameters on one line. The style sheet hides the line while columns are visible.
    * @param {Job} job
-   * @param {string[]} columns
-   */
-  cells({ id }, columns) {
-    const values = columns.map((name) => this.#jobs.get(id)?.result.get(name));
-    return values.map((value) => h("td.result", { title: value?.title }, value?.text));
-  }
-
-  /**
-   * Returns the result and the parameters on one line. The style sheet hides a field while its column is visible.
-   * @param {Job} job
-   * @param {string[]} columns
    * @returns {Content}
    */
-  summary({ id }, columns) {
-    const job = this.#jobs.get(id);
-    if (!job) return null;
+  summary(job) {
+    if (job.state !== "succeeded") return null;
 
-    const fields = [...job.result].map(([name, { text, title }]) =>
-      h(columns.includes(name) ? "span.field.has-column" : "span.field", { title }, `${name} `, h("b", {}, text), " "),
+    const values = [...previewsOf(job)];
+    const names = headings(values.map(([column]) => column));
+    const fields = values.map(([column, { text, isNumber }], index) => {
+      const isResult = column.startsWith("result");
+      const shown = isResult && isNumber ? numberFormat([text])(text) : text;
+      const content = isResult ? [`${names[index]} `, h("b", {}, shown)] : `${names[index]}=${shown}`;
+      return { isResult, node: h("span.field", { title: text }, content, " ") };
+    });
+    fields.sort((a, b) => Number(b.isResult) - Number(a.isResult));
+    return h(
+      "span.values",
+      {},
+      fields.slice(0, MAX_COLUMNS).map(({ node }) => node),
     );
-    return [fields, joined([...job.params].map(([name, { text }]) => `${name}=${text}`))];
   }
 }
 
 /**
- * @param {unknown} value An object has one preview per field, and any other value has the name "result".
- * @returns {Previews}
+ * Returns one notation for all numbers of a column, so that their digits line up. Integers keep all of their digits.
+ * @param {string[]} texts
+ * @returns {(text: string) => string}
  */
-function previews(value) {
-  if (value === null || value === undefined) return new Map();
-  if (typeof value !== "object" || Array.isArray(value)) return previews({ result: value });
-  // The Python client wraps a result that it has converted to JSON, such as a dataclass.
-  if ("$raftq" in value && value.$raftq === "typed" && "value" in value) return previews(value.value);
+function numberFormat(texts) {
+  if (texts.every((text) => /^-?\d+$/.test(text))) return (text) => text;
 
-  const fields = Object.entries(value).slice(0, MAX_FIELDS);
-  return new Map(fields.map(([name, field]) => [name, { text: abbreviate(field), title: shorten(plain(field)) }]));
-}
+  const numbers = texts.map(Number).filter(Number.isFinite);
+  const shapes = numbers.map((value) => {
+    const [mantissa, exponent] = Number(value.toPrecision(SIGNIFICANT_DIGITS)).toExponential().split("e");
+    return { fractionDigits: mantissa.split(".")[1]?.length ?? 0, exponent: Number(exponent) };
+  });
+  const decimals = Math.max(0, ...shapes.map(({ fractionDigits, exponent }) => fractionDigits - exponent));
+  const fits =
+    decimals < MAX_FIXED_LENGTH && numbers.every((value) => value.toFixed(decimals).length <= MAX_FIXED_LENGTH);
+  const fractionDigits = Math.max(0, ...shapes.map((shape) => shape.fractionDigits));
 
-/**
- * Rounds a long fraction, because a column that cut it off would also hide its exponent.
- * @param {unknown} value
- */
-function abbreviate(value) {
-  const text = plain(value);
-  const isFraction = !isText(value) && /^-?\d+\.\d/.test(text) && Number.isFinite(number(value));
-  if (!isFraction) return shorten(text);
-
-  const rounded = number(value).toPrecision(SIGNIFICANT_DIGITS);
-  return Number(rounded) === number(value) ? text : rounded;
+  return (text) => (fits ? Number(text).toFixed(decimals) : Number(text).toExponential(fractionDigits));
 }

@@ -1,11 +1,10 @@
 // The "Needs attention" card: failed and retrying jobs grouped by cause, and the other problems of a cluster or queue.
 
 import { plain } from "../shared/api.js";
-import { selectJobs } from "../jobs/bulk.js";
 import { QueryCache } from "../shared/cache.js";
 import { button, capitalize, card, emptyState, joined } from "../shared/controls.js";
 import { count, digits, h, sentence, shorten, when } from "../shared/dom.js";
-import { causeFilter, loadFailures, variantList } from "./failure-groups.js";
+import { causeFilter, countedFilter, loadFailures, variantList } from "./failure-groups.js";
 import { problemKey, stopsWork } from "../shell/health-banner.js";
 import { latest } from "../shared/health.js";
 import { icon } from "../shared/icons.js";
@@ -135,11 +134,11 @@ export class Attention {
 
   /**
    * @param {import("../jobs/job-actions.js").JobAction} action
-   * @param {Params} selection
+   * @param {JobSelection} selection
    * @param {Content} [context]
    */
   async #act(action, selection, context) {
-    if (await runAction(action, await selectJobs(selection), context)) this.#hasActed = true;
+    if (await runAction(action, selection, context)) this.#hasActed = true;
   }
 
   /** @param {RankedGroup} group */
@@ -161,13 +160,36 @@ export class Attention {
     // A job that finished as `error` cannot be canceled, but archiving also removes the job from this list.
     const dismiss = group.status === "error" ? ACTIONS.archive : ACTIONS.cancel;
     const example = group.job && (group.job.name ? plain(group.job.name) : shorten(group.job.title ?? "", 44));
-    const listHref = href("jobs", {
-      ...this.#scope,
-      state,
-      // Failed jobs that have finished form groups of their own.
-      q: state === "failed" ? `${causeFilter(group)} and status = ${group.status}` : causeFilter(group),
-      ...time,
+
+    /** @type {(variant?: FailureVariant) => JobSelection} */
+    const selection = (variant) => ({
+      .../** @type {JobSelection} */ (group.select),
+      members: "current",
+      filter: countedFilter(group.select.filter, variant),
     });
+    // Failed jobs that have finished form groups of their own. A list's time range matches no retrying job.
+    const listed = state === "failed" ? `${causeFilter(group)} and status = ${group.status}` : group.select.filter;
+    /** @param {FailureVariant} [variant] */
+    const hrefOf = (variant) =>
+      href("jobs", {
+        ...this.#scope,
+        state,
+        cause: variant?.text ?? (line || cause),
+        filter: countedFilter(listed, variant),
+        ...(state === "failed" && time),
+      });
+    const listHref = hrefOf();
+
+    /** @type {Parameters<typeof variantList>[1]} */
+    const variantControls = (variant, text) => {
+      const run = () => this.#act(retry, selection(variant), h("p", {}, h("code", {}, variant.text)));
+      return [
+        h("a", { href: hrefOf(variant) }, text),
+        " ",
+        changeButton(targets, "Retry these", run, { kind: "quiet" }),
+      ];
+    };
+
     return h(
       "li.failure",
       { "data-key": `${group.select.status} ${causeFilter(group)}` },
@@ -191,7 +213,7 @@ export class Attention {
           state === "retrying" && [stateBadge(state), " "],
           group.blocks > 0 && h("span.badge.on-hold", {}, `blocks ${count(group.blocks, "job")}`),
         ),
-        variantList(group),
+        variantList(group, variantControls),
         h(
           "p.dim.truncate",
           {},
@@ -210,8 +232,8 @@ export class Attention {
       h(
         "div.actions",
         {},
-        changeButton(targets, retry.label, () => this.#act(retry, group.select, context()), { icon: "retry" }),
-        changeButton(targets, dismiss.label, () => this.#act(dismiss, group.select, context()), dismiss),
+        changeButton(targets, retry.label, () => this.#act(retry, selection(), context()), { icon: "retry" }),
+        changeButton(targets, dismiss.label, () => this.#act(dismiss, selection(), context()), dismiss),
       ),
     );
   }

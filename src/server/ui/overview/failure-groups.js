@@ -45,14 +45,17 @@ export async function loadFailures(query, scope) {
 /**
  * Lists the main variants of a group's error, because the grouping can merge errors that need different remedies.
  * @param {Pick<FailureGroup, "count" | "variants">} group
+ * @param {(variant: FailureVariant, text: HTMLElement) => Content} [decorate]
  */
-export function variantList({ count: total, variants = [] }) {
+export function variantList({ count: total, variants = [] }, decorate = (_, text) => text) {
   if (variants.length === 0) return null;
   const others = variants.reduce((rest, variant) => rest - variant.count, total);
   return h(
     "div.variants",
     {},
-    variants.map((variant) => h("p.dim", {}, `${count(variant.count, "job")}: `, h("code", {}, variant.text))),
+    variants.map((variant) =>
+      h("p.dim", {}, `${count(variant.count, "job")}: `, decorate(variant, h("code", {}, variant.text))),
+    ),
     others > 0 && h("p.dim", {}, `${count(others, "job")}: other variants`),
   );
 }
@@ -63,4 +66,13 @@ export function variantList({ count: total, variants = [] }) {
  */
 export function causeFilter({ select }) {
   return select.filter.replace(/( and (failed_at|changed_at) (>=|<|!=) (\d+|null))+$/, "");
+}
+
+/**
+ * Narrows a filter of the group to the jobs that the report counts, which excludes archived and handled failures.
+ * @param {string} filter
+ * @param {FailureVariant} [variant]
+ */
+export function countedFilter(filter, variant) {
+  return [filter, variant?.filter, "failure_owner = null", "archived = false"].filter(Boolean).join(" and ");
 }

@@ -1,7 +1,6 @@
 // The controls and facts of a queue that both the Queues view and the queue's page show.
 
 import { now } from "../shared/api.js";
-import { selectJobs } from "../jobs/bulk.js";
 import { button, joined, showError } from "../shared/controls.js";
 import { coming, count, duration, h } from "../shared/dom.js";
 import { ACTIONS, changeButton, runAction } from "../jobs/job-actions.js";
@@ -53,7 +52,7 @@ export function cancelWaitingButton(queue, waiting) {
  */
 export async function changeQueueJobs(action, queue, state) {
   const context = h("p", {}, `The ${stateLabel(state)} jobs in queue `, h("b", {}, queue));
-  await runAction(action, await selectJobs({ queue, state }), context);
+  await runAction(action, { queue, state }, context);
 }
 
 /** @param {Pick<Queue, "name" | "fair">} queue */

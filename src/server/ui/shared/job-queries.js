@@ -55,6 +55,20 @@ export async function fetchJobs(ids, fields, selection = {}) {
 }
 
 /**
+ * Like `fetchJobs`, but also sets `isReplaced`. `fields` must include `status`.
+ * @param {number[]} ids
+ * @param {string} fields
+ * @param {string} [group] The group in whose batches the jobs must have lost their places.
+ * @returns {Promise<Job[]>}
+ */
+export async function fetchWithReplaced(ids, fields, group) {
+  // This read comes first, so that a job that continues in between does not look replaced.
+  const current = new Set(idsOf(await fetchJobs(ids, "id", { members: "current", ...(group && { group }) })));
+  const jobs = await fetchJobs(ids, fields);
+  return jobs.map((job) => ({ ...job, isReplaced: !current.has(job.id) && !job.continued_as }));
+}
+
+/**
  * Runs a read for each item, a few at a time, and returns the responses in order.
  * @template Item, Value
  * @param {Item[]} items

@@ -1,0 +1,148 @@
+// The parameters and results of jobs, under the names that `raftq list --sort` uses, such as `result.loss`.
+//
+// A result is part of `ops`, which is too large to read on every refresh. It is therefore read once per change of its
+// job, and only a preview is retained.
+
+import { plain } from "../shared/api.js";
+import { shorten } from "../shared/dom.js";
+import { batches, fetchJobs, idsOf } from "../shared/job-queries.js";
+import { isCommand } from "../shared/job-text.js";
+import { isText } from "../shared/json-view.js";
+
+/** The server lists jobs only by ID or priority, so sorting reads all of them. */
+export const MAX_SORTED_JOBS = 20_000;
+/** A result that uses data as keys can have any number of them. */
+const MAX_PREVIEWS = 100;
+const JOBS_PER_REQUEST = 200;
+
+/** Like a job's title, a list omits the text of these arguments, because it appears on shared screens. */
+const SECRET_NAME = /password|passwd|secret|token|api[_-]?key|authorization|credential/i;
+const DECIMAL = /^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i;
+
+/** @typedef {{ text: string, isNumber: boolean }} Preview */
+
+/** @type {Map<number, { changedAt: number, previews: Map<string, Preview> }>} */
+const cache = new Map();
+
+/**
+ * @param {Pick<Job, "id">} job
+ * @returns {Map<string, Preview>}
+ */
+export function previewsOf({ id }) {
+  return cache.get(id)?.previews ?? new Map();
+}
+
+/** @param {Job[]} jobs With `changed_at`. */
+export async function loadPreviews(jobs) {
+  if (cache.size > 2 * MAX_SORTED_JOBS) cache.clear();
+
+  const outdated = jobs.filter((job) => cache.get(job.id)?.changedAt !== job.changed_at);
+  for (const batch of batches(idsOf(outdated), JOBS_PER_REQUEST)) {
+    for (const job of await fetchJobs(batch, "id,changed_at,params,ops")) {
+      const values = [...valuesOf(job)].slice(0, MAX_PREVIEWS);
+      const previews = new Map(values.map(([column, value]) => [column, preview(value)]));
+      cache.set(job.id, { changedAt: job.changed_at, previews });
+    }
+  }
+}
+
+/**
+ * Returns the job's values by column. A function's arguments stand in for parameters, as in Python's `map`.
+ * @param {Pick<Job, "params" | "ops">} job
+ */
+export function valuesOf({ params, ops }) {
+  const inputs = flatten("params", params ?? argumentsOf(ops[0]));
+  const shown = inputs.filter(([column, value]) => params || !isText(value) || !SECRET_NAME.test(column));
+  return new Map([...shown, ...flatten("result", ops.at(-1)?.result)]);
+}
+
+/**
+ * Returns the column of a `sort` parameter such as `-result.loss`, or `undefined` for any other order.
+ * @param {string | null} sort
+ */
+export function sortedColumn(sort) {
+  return /^-?((?:params|result)(?:\..*)?)$/s.exec(sort ?? "")?.[1];
+}
+
+/**
+ * Sorts like `raftq list --sort`: numbers, including text that reads as one, then other text, then missing values.
+ * @template Row
+ * @param {Row[]} rows
+ * @param {string} sort
+ * @param {(row: Row, column: string) => string | undefined} textOf
+ */
+export function sortRows(rows, sort, textOf) {
+  const column = sortedColumn(sort) ?? "";
+  const direction = sort.startsWith("-") ? -1 : 1;
+
+  const keyed = rows.map((row) => {
+    const text = textOf(row, column);
+    if (text === undefined) return { row, rank: 2, value: 0 };
+    return DECIMAL.test(text) ? { row, rank: 0, value: Number(text) } : { row, rank: 1, value: text };
+  });
+  keyed.sort((a, b) => a.rank - b.rank || direction * (Number(a.value > b.value) - Number(a.value < b.value)));
+  return keyed.map(({ row }) => row);
+}
+
+/**
+ * Names each column after its key, such as `lr`, or `params.lr` if another column has the same name.
+ * @param {string[]} columns
+ */
+export function headings(columns) {
+  const short = columns.map((column) => column.slice(column.indexOf(".") + 1));
+  return short.map((name, index) => (short.indexOf(name) === short.lastIndexOf(name) ? name : columns[index]));
+}
+
+/**
+ * @param {Op} op
+ * @returns {unknown}
+ */
+function argumentsOf({ kind, args }) {
+  if (isCommand(kind) || kind === "sleep") return null;
+
+  const call = /** @type {{ args?: unknown, kwargs?: object }} */ (args ?? {});
+  const pythonArgs = kind.split(":")[0] === "python" && Array.isArray(call.args) ? call.args : null;
+  const positional = (pythonArgs ?? [args]).map(unwrap);
+  const keywords = pythonArgs ? call.kwargs : {};
+
+  if (positional.length !== 1)
+    return { ...Object.fromEntries(positional.map((value, index) => [`argument ${index + 1}`, value])), ...keywords };
+  return { ...(isRecord(positional[0]) ? positional[0] : { argument: positional[0] }), ...keywords };
+}
+
+/**
+ * @param {string} column
+ * @param {unknown} wrapped
+ * @returns {[string, unknown][]}
+ */
+function flatten(column, wrapped) {
+  const value = unwrap(wrapped);
+  if (value === null || value === undefined) return [];
+  if (!isRecord(value)) return [[column, value]];
+  return Object.entries(value).flatMap(([key, member]) => flatten(`${column}.${key}`, member));
+}
+
+/**
+ * The Python client wraps a value that it has converted to JSON, such as a dataclass.
+ * @param {unknown} value
+ */
+function unwrap(value) {
+  return isRecord(value) && value.$raftq === "typed" ? value.value : value;
+}
+
+/**
+ * @param {unknown} value
+ * @returns {value is Record<string, unknown>}
+ */
+function isRecord(value) {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+/**
+ * @param {unknown} value
+ * @returns {Preview}
+ */
+function preview(value) {
+  const text = shorten(plain(value));
+  return { text, isNumber: !isText(value) && DECIMAL.test(text) };
+}
