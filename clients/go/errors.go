@@ -74,8 +74,9 @@ func (e *Error) Unwrap() []error { return e.causes }
 // A JobError reports that an awaited job did not succeed.
 type JobError struct {
 	JobID int64
-	// Status is [StatusBuried], [StatusError] or [StatusCanceled], or [StatusBlocked] if a job that it needs is buried.
-	// For a [Result], it can also be an unfinished status.
+	// State is [StateFailed], [StateCanceled] or [StateOnHold], or [StateWaiting] if the job needs a job that has failed
+	// or is on hold. For a [Result], it can be any unfinished state.
+	State  State
 	Status Status
 	// Reason is a short identifier such as "error", "panic", "time" or "lost_contact".
 	Reason string
@@ -86,7 +87,7 @@ type JobError struct {
 }
 
 func (e *JobError) Error() string {
-	text := fmt.Sprintf("raftq: job %d did not succeed (status %s)", e.JobID, e.Status)
+	text := fmt.Sprintf("raftq: job %d did not succeed (%s)", e.JobID, e.State)
 	if cause := cmp.Or(e.Summary, e.Message, e.Reason); cause != "" {
 		return text + ": " + cause
 	}

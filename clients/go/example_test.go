@@ -68,7 +68,7 @@ func ExamplePermanent() {
 	go worker.Run(ctx)
 	_, err := job.Wait(ctx)
 	fmt.Println(err)
-	// Output: raftq: job 1 did not succeed (status buried): no address
+	// Output: raftq: job 1 did not succeed (failed): no address
 }
 
 func ExampleSnooze() {

@@ -11,6 +11,21 @@ import (
 	"raftq.invalid/raftq"
 )
 
+func TestHold_Retry_IsRejectedUntilUnhold(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	job := e.submit("a")
+
+	assertIs(t, e.client.Hold(e.ctx, job.ID), nil)
+	assertEqual(t, e.awaitFailure(job).State, raftq.StateOnHold)
+	assertIs(t, e.client.Retry(e.ctx, job.ID), raftq.ErrConflict)
+	assertIs(t, e.client.Unhold(e.ctx, job.ID), nil)
+
+	e.work(failOnEmpty)
+	assertEqual(t, must(job.Wait(e.ctx)), "a")
+	assertEqual(t, must(e.client.Rerun(e.ctx, job.ID)) > job.ID, true)
+}
+
 func TestOnFailure_Error_FreesTheKeyAndUnblocksTheGroup(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)
@@ -25,12 +40,12 @@ func TestOnFailure_Error_FreesTheKeyAndUnblocksTheGroup(t *testing.T) {
 	assertEqual(t, e.submit("again", options...).Existed, false)
 }
 
-func TestAfter_BuriedJob_StartsOnlyACleanupJob(t *testing.T) {
+func TestAfter_FailedJob_StartsOnlyACleanupJob(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)
-	buried := e.submit("")
-	anyOutcome := e.submit("any", raftq.After(buried.ID, raftq.StatusSuccess, raftq.StatusError))
-	cleanup := e.submit("cleanup", raftq.After(buried.ID, raftq.StatusError))
+	failed := e.submit("")
+	anyOutcome := e.submit("any", raftq.After(failed.ID, raftq.StatusSuccess, raftq.StatusError))
+	cleanup := e.submit("cleanup", raftq.After(failed.ID, raftq.StateFailed))
 
 	e.work(failOnEmpty)
 
@@ -110,7 +125,7 @@ func TestWait_BehindFailedJob_EndsAndNamesThatJob(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)
 	member := e.submit("", raftq.Group(e.queue))
-	callback := e.submit("callback", raftq.AfterGroup(e.queue, raftq.StatusSuccess))
+	callback := e.submit("callback", raftq.AfterGroup(e.queue, raftq.StateSucceeded))
 
 	e.work(failOnEmpty)
 
@@ -126,9 +141,9 @@ func TestAfterGroup_UnknownGroupOrUnstatedOutcome_IsRejected(t *testing.T) {
 		return errorOf(echo.Submit(e.ctx, e.client, "", append(options, raftq.Queue(e.queue))...))
 	}
 
-	assertIs(t, submit(raftq.AfterGroup(e.queue, raftq.StatusSuccess)), raftq.ErrInvalid)
+	assertIs(t, submit(raftq.AfterGroup(e.queue, raftq.StateSucceeded)), raftq.ErrInvalid)
 	assertIs(t, e.client.StartBatch(e.ctx, e.queue), nil)
-	assertIs(t, submit(raftq.AfterGroup(e.queue, raftq.StatusSuccess)), nil)
+	assertIs(t, submit(raftq.AfterGroup(e.queue, raftq.StateSucceeded)), nil)
 	assertIs(t, submit(raftq.AfterGroup(e.queue)), raftq.ErrInvalid)
 	assertIs(t, submit(raftq.AfterGroup(e.queue), raftq.Group(e.queue)), nil)
 }

@@ -42,11 +42,28 @@ const (
 	StatusReserved  Status = "reserved"  // Is claimed, but not started.
 	StatusRunning   Status = "running"   // Runs on a worker.
 	StatusCanceling Status = "canceling" // Runs, but was told to stop.
-	StatusBuried    Status = "buried"    // Has failed or is on hold, and waits for [Client.Retry].
+	StatusBuried    Status = "buried"    // Has failed or is on hold.
 	StatusSuccess   Status = "success"   // Has succeeded.
 	StatusError     Status = "error"     // Has finished with a failure.
 	StatusCanceled  Status = "canceled"  // Was canceled.
 )
+
+// usualState returns the state of a record that has only a status.
+func (s Status) usualState() State {
+	switch s {
+	case StatusQueued, StatusBlocked:
+		return StateWaiting
+	case StatusDelayed:
+		return StateScheduled
+	case StatusReserved, StatusCanceling:
+		return StateRunning
+	case StatusSuccess:
+		return StateSucceeded
+	case StatusBuried, StatusError:
+		return StateFailed
+	}
+	return State(s)
+}
 
 // A Job is a handle for a submitted job with the result type R.
 type Job[R any] struct {
@@ -91,7 +108,7 @@ type LogLine struct {
 	Text string
 }
 
-// Wait blocks until the job succeeds and returns the result. If the job is buried, fails or is canceled, the error is a
+// Wait blocks until the job succeeds and returns the result. If the job fails, is canceled or is on hold, the error is a
 // [*JobError]. Only ctx limits the wait, which continues through failovers and outages. All waits of a client
 // share at most four connections. Inside a handler, use [All] or [Kind.Call], which don't hold a slot.
 //
@@ -131,12 +148,15 @@ func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
 		if err != nil {
 			return nil, err
 		}
-		return info, &JobError{JobID: info.ID, Status: StatusBlocked, Reason: "dependency", Summary: record.stuck}
+		return info, &JobError{JobID: info.ID, State: StateWaiting, Status: StatusBlocked, Reason: "dependency", Summary: record.stuck}
 	}
 
 	info := record.toInfo()
 	if info.Status != StatusSuccess {
-		return info, &JobError{JobID: info.ID, Status: info.Status, Reason: info.FailReason, Message: info.Error, Summary: info.Summary}
+		return info, &JobError{
+			JobID: info.ID, State: cmp.Or(info.State, info.Status.usualState()), Status: info.Status,
+			Reason: info.FailReason, Message: info.Error, Summary: info.Summary,
+		}
 	}
 	return info, nil
 }
@@ -197,9 +217,27 @@ func (c *Client) Cancel(ctx context.Context, id int64) error {
 	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/cancel", id), map[string]bool{"kill": true}, nil)
 }
 
-// Retry requeues a buried, failed or canceled job with all of its retries, or starts a delayed job now.
+// Retry runs a failed or canceled job again under its ID, or starts a retrying or scheduled job now. A job on hold is
+// rejected with [ErrConflict].
 func (c *Client) Retry(ctx context.Context, id int64) error {
-	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/kick", id), nil)
+	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/retry", id), nil)
+}
+
+// Rerun submits a copy of a job, even if the job has succeeded, and returns the copy's ID.
+func (c *Client) Rerun(ctx context.Context, id int64) (int64, error) {
+	var response struct{ ID int64 }
+	err := c.post(ctx, fmt.Sprintf("/v1/jobs/%d/rerun", id), &response)
+	return response.ID, err
+}
+
+// Hold keeps a job from starting until [Client.Unhold].
+func (c *Client) Hold(ctx context.Context, id int64) error {
+	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/hold", id), nil)
+}
+
+// Unhold lifts a job's hold. A failed job is rejected with [ErrConflict].
+func (c *Client) Unhold(ctx context.Context, id int64) error {
+	return c.post(ctx, fmt.Sprintf("/v1/jobs/%d/unhold", id), nil)
 }
 
 // RetryFrom retries a workflow, and runs the named step and all later steps again.
@@ -218,7 +256,7 @@ const jobFields = "id,kind,queue,name,state,status,title,index,params,attempts,m
 
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
-	// stuck names the buried job that keeps an awaited job blocked. Such a record has only its ID.
+	// stuck names the failed or held job that keeps an awaited job blocked. Such a record has only its ID.
 	stuck string
 
 	ID                int64

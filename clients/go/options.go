@@ -3,7 +3,6 @@ package raftq
 import (
 	"cmp"
 	"fmt"
-	"slices"
 	"time"
 )
 
@@ -59,7 +58,7 @@ func GracePeriod(period time.Duration) Option {
 	return func(s *Spec) { s.GracePeriod = cmp.Or(period, -1) }
 }
 
-// AtMostOnce buries the job if its worker is lost, instead of running the job again. [Retries] still apply to failures.
+// AtMostOnce fails the job if its worker is lost, instead of running the job again. [Retries] still apply to failures.
 // A shutdown that interrupts the handler counts as a loss.
 func AtMostOnce() Option { return func(s *Spec) { s.AtMostOnce = true } }
 
@@ -92,25 +91,41 @@ func Limit(group string, concurrency int) Option {
 	return func(s *Spec) { s.Limits = append(s.Limits, fmt.Sprintf("%s:%d", group, concurrency)) }
 }
 
-// After makes the job wait until another job has one of the statuses, or has succeeded if no status is given. In a [Batch],
+// An Outcome is how a job or a group ends: [StateSucceeded], [StateFailed], [StateCanceled] or [AnyOutcome]. A final
+// [Status] is also accepted.
+type Outcome interface{ asStatus() Status }
+
+func (s Status) asStatus() Status { return s }
+
+func (s State) asStatus() Status {
+	switch s {
+	case StateSucceeded:
+		return StatusSuccess
+	case StateFailed:
+		return StatusError
+	}
+	return Status(s)
+}
+
+// After makes the job wait until another job has one of the outcomes, or has succeeded if none is given. In a [Batch],
 // the ID -1 refers to the previous job.
-func After(jobID int64, statuses ...Status) Option {
-	return dependOn(Dependency{Job: jobID, Statuses: orSuccess(statuses)})
+func After(jobID int64, outcomes ...Outcome) Option {
+	return dependOn(Dependency{Job: jobID, Statuses: orSuccess(toStatuses(outcomes))})
 }
 
 // AfterLabel is like [After], for the job of the same [Batch] that has this [Label].
-func AfterLabel(label string, statuses ...Status) Option {
-	return dependOn(Dependency{Label: label, Statuses: orSuccess(statuses)})
+func AfterLabel(label string, outcomes ...Outcome) Option {
+	return dependOn(Dependency{Label: label, Statuses: orSuccess(toStatuses(outcomes))})
 }
 
-// AnyOutcome stands for all final statuses in [After] and [AfterGroup].
+// AnyOutcome stands for all outcomes in [After] and [AfterGroup].
 const AnyOutcome Status = "any"
 
 // AfterGroup makes the job wait until the earlier jobs of a [Group] have finished, and cancels it unless the group has one of
-// these outcomes. See [GroupInfo.Outcome]. Only a member of the group can omit them, and then waits for its turn. A buried
-// job has not finished, so consider [FailureError] for the members.
-func AfterGroup(group string, statuses ...Status) Option {
-	return dependOn(Dependency{Group: group, Statuses: slices.Clone(statuses)})
+// these outcomes. See [GroupInfo.Outcome]. Only a member of the group can omit them, and then waits for its turn. A failed
+// job that awaits a retry has not finished, so consider [FailureError] for the members.
+func AfterGroup(group string, outcomes ...Outcome) Option {
+	return dependOn(Dependency{Group: group, Statuses: toStatuses(outcomes)})
 }
 
 // Label names the job within its [Batch], for [AfterLabel].
@@ -139,7 +154,15 @@ func orSuccess(statuses []Status) []Status {
 	if len(statuses) == 0 {
 		return []Status{StatusSuccess}
 	}
-	return slices.Clone(statuses)
+	return statuses
+}
+
+func toStatuses(outcomes []Outcome) []Status {
+	var statuses []Status
+	for _, outcome := range outcomes {
+		statuses = append(statuses, outcome.asStatus())
+	}
+	return statuses
 }
 
 func withEntry[T any](entries map[string]T, key string, value T) map[string]T {

@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -13,7 +14,8 @@ type Result struct {
 	JobID int64
 	// Name is the job's [Name]. It is empty for a child.
 	Name string
-	// Status is empty if the job was deleted.
+	// State and Status are empty if the job was deleted.
+	State  State
 	Status Status
 	// Reason, Message and Summary describe a failure, as in a [JobError].
 	Reason, Message, Summary string
@@ -25,6 +27,7 @@ type resultRecord struct {
 	ID          int64
 	Name, Error string
 	Summary     string
+	State       State
 	Status      Status
 	Result      json.RawMessage
 	FailReason  string `json:"fail_reason"`
@@ -38,7 +41,7 @@ func (r Result) Err() error {
 	case "":
 		return missingJobError(r.JobID)
 	}
-	return &JobError{JobID: r.JobID, Status: r.Status, Reason: r.Reason, Message: r.Message, Summary: r.Summary}
+	return &JobError{JobID: r.JobID, State: r.State, Status: r.Status, Reason: r.Reason, Message: r.Message, Summary: r.Summary}
 }
 
 // Decode stores the job's result in target, or returns the error of [Result.Err].
@@ -121,7 +124,10 @@ func (c *Client) readResults(ctx context.Context, path string, query url.Values,
 }
 
 func (r resultRecord) toResult() Result {
-	return Result{JobID: r.ID, Name: r.Name, Status: r.Status, Reason: r.FailReason, Message: r.Error, Summary: r.Summary, value: r.Result}
+	return Result{
+		JobID: r.ID, Name: r.Name, State: cmp.Or(r.State, r.Status.usualState()), Status: r.Status,
+		Reason: r.FailReason, Message: r.Error, Summary: r.Summary, value: r.Result,
+	}
 }
 
 func missingJobError(id int64) error {

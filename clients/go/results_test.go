@@ -35,7 +35,7 @@ func TestResults_OfDependenciesAndGroups_NeverHideAFailure(t *testing.T) {
 		return fmt.Sprint(must(raftq.DecodeResults[string](inputs[:2])), inputs[2].Decode(new(string))), nil
 	})
 	job := e.submitFlow("", raftq.After(first.ID), raftq.AfterGroup("g", raftq.AnyOutcome))
-	assertEqual(t, must(job.Wait(e.ctx)), "[a b] raftq: job 3 did not succeed (status error): empty")
+	assertEqual(t, must(job.Wait(e.ctx)), "[a b] raftq: job 3 did not succeed (failed): empty")
 	assertIs(t, errorOf(e.groupResults("unknown")), raftq.ErrNotFound)
 }
 

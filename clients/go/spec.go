@@ -48,7 +48,7 @@ type FailurePolicy string
 
 // The failure policies.
 const (
-	// FailureBury keeps the job for [Client.Retry]. A buried job is unfinished, so it keeps its [Unique] key and blocks the
+	// FailureBury keeps the job for [Client.Retry]. Such a job is unfinished, so it keeps its [Unique] key and blocks the
 	// jobs that wait for it.
 	FailureBury FailurePolicy = "bury"
 	// FailureError finishes the job with [StatusError].
@@ -103,7 +103,7 @@ func (d Dependency) MarshalJSON() ([]byte, error) {
 func (s Spec) MarshalJSON() ([]byte, error) {
 	for _, d := range s.Dependencies {
 		if d.Group != "" && d.Statuses == nil && !slices.Contains(s.Groups, d.Group) {
-			return nil, fmt.Errorf("cannot depend on group %q without an outcome: pass StatusSuccess or AnyOutcome", d.Group)
+			return nil, fmt.Errorf("cannot depend on group %q without an outcome: pass StateSucceeded or AnyOutcome", d.Group)
 		}
 	}
 

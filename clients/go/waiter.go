@@ -53,7 +53,7 @@ type jobPoll struct {
 	interrupt context.CancelFunc
 }
 
-// wait returns a job once it has finished, is buried, or is stuck behind a buried job.
+// wait returns a job once it has finished, has failed or is on hold, or is stuck behind such a job.
 func (w *jobWaiter) wait(ctx context.Context, id int64) (*jobRecord, error) {
 	if id <= 0 {
 		return nil, missingJobError(id) // The node would reject the whole poll.

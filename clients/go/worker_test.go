@@ -54,7 +54,7 @@ func TestWork_HandlerFails_UsesRetriesUnlessPermanent(t *testing.T) {
 
 	for args, want := range map[string]string{"temporary": "attempt 3", "permanent": "wrapped attempt 1"} {
 		job := e.submit(args, raftq.Retries(2), raftq.Backoff(0, time.Millisecond))
-		expected := raftq.JobError{JobID: job.ID, Status: raftq.StatusBuried, Reason: "error", Message: want, Summary: want}
+		expected := raftq.JobError{JobID: job.ID, State: raftq.StateFailed, Status: raftq.StatusBuried, Reason: "error", Message: want, Summary: want}
 		assertEqual(t, *e.awaitFailure(job), expected)
 	}
 }

@@ -383,7 +383,7 @@ def test_waiting_task_has_djangos_priority_start_time_and_status(tasks: Any) -> 
     assert job.fields["priority"] == -50
     assert job.fields["ready_at"] == start.timestamp() * 1000
 
-    job.bury()
+    job.hold()
     fetched = tasks.read.get_result(result.id)
     assert fetched.status == TaskResultStatus.READY
     assert fetched.task.priority == 50

@@ -230,6 +230,9 @@ def check_job_changes(contract: Contract) -> None:
     invoke("buryJob", job, body={"reason": "r"})
     invoke("whyJob", job)
     invoke("kickJob", job)
+    invoke("holdJob", job, body={"reason": "r"})
+    invoke("retryJob", job, expect=409)
+    invoke("unholdJob", job)
     invoke("retryJob", job)
     invoke("rerunJob", job)
     invoke("rerunJob", job, body={"set": {"shell": "false"}})
@@ -248,11 +251,13 @@ def check_job_changes(contract: Contract) -> None:
 
     invoke("archiveJob", job, expect=409)
     invoke("cancelJob", job, body={"after_op": False})
-    invoke("buryJob", job, expect=409)
+    invoke("holdJob", job, expect=409)
     invoke("whyJob", job)
     invoke("archiveJob", job)
     invoke("deleteJob", job)
-    for name in ("showJob", "deleteJob", "whyJob", "showLog", "showOutput", "waitJob", "kickJob", "retryJob", "rerunJob"):
+    for name in ("kickJob", "buryJob", "unholdJob"):
+        invoke(name, job, expect=404)
+    for name in ("showJob", "deleteJob", "whyJob", "showLog", "showOutput", "waitJob", "retryJob", "rerunJob"):
         invoke(name, job, expect=404)
 
     invoke("changeJobs", body={"do": "bury", "reason": "r", "select": {"queue": "change", "status": ["queued"]}, "limit": 2})

@@ -37,7 +37,7 @@ def generated(cluster: Cluster, tmp_path_factory: pytest.TempPathFactory) -> pat
 def test_program_of_the_manual_runs(cluster: Cluster, generated: pathlib.Path) -> None:
     _, section = (ROOT / "docs/clients/http.md").read_text().split("## Generate a client from OpenAPI\n")
     program = section.split("```python\n")[1].split("```")[0].replace("127.0.0.1:7401", cluster.addresses[1])
-    assert run(sys.executable, "-c", program, cwd=generated) == "success\n"
+    assert run(sys.executable, "-c", program, cwd=generated) == "succeeded\n"
 
 
 def test_generated_client_works_for_a_worker(

@@ -92,7 +92,7 @@ def test_group_in_job_is_read_as_that_job(mock: Mock, monkeypatch: pytest.Monkey
 
 def test_group_dependency_runs_only_matching_callback(client: raftq.Client, queue: str) -> None:
     group = client.submit_array([0], group=queue, shell="exit 1", on_failure="error")
-    on_error, on_success = (client.submit(sleep=0, depends=[group.dependency(outcome)]) for outcome in ("error", "success"))
+    on_error, on_success = (client.submit(sleep=0, depends=[group.dependency(outcome)]) for outcome in ("failed", "succeeded"))
     assert on_error.wait(60).status == "success"
     until(on_success, status="canceled")
 
@@ -104,7 +104,7 @@ def test_group_wait_with_blocked_member_times_out(client: raftq.Client, queue: s
     with pytest.raises(TimeoutError, match="1 waiting"):
         group.wait(0.1)
 
-    blocker.bury()
+    blocker.hold()
     (job,) = group.jobs
     assert [(reason["code"], reason["job"]) for reason in job.refresh().wait_reasons] == [("dependency", blocker.id)]
     assert [(cause["id"], cause["suspended"]) for cause in job.root_causes()] == [(blocker.id, "on_hold")]

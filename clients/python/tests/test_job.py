@@ -39,7 +39,7 @@ def test_failed_command_raises_with_exit_code_and_output(client: raftq.Client) -
 def test_other_processes_use_the_client_and_its_jobs(client: raftq.Client, queue: str, begin: str) -> None:
     with ProcessPoolExecutor(1, multiprocessing.get_context(begin)) as pool:
         job = pool.submit(client.submit, queue=queue, body="x").result(60)
-        assert pool.submit(job.bury, "seen").result(60).status == "buried"
+        assert pool.submit(job.hold, "seen").result(60).status == "buried"
     assert job.refresh().status == "buried"
 
 
@@ -51,8 +51,12 @@ def test_wait_past_timeout_raises(client: raftq.Client, queue: str) -> None:
 
 def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body=b"\xff", priority="high")
-    assert job.bury("wrong day").status == "buried"
-    assert job.kick().status == "queued"
+    assert job.hold("wrong day").state == "on_hold"
+    with pytest.raises(raftq.Conflict, match="unhold"):
+        job.retry()
+    assert job.unhold().state == "waiting"
+    with pytest.raises(AttributeError, match="use `hold`"):
+        job.bury()  # type: ignore[attr-defined]
 
     job.set_priority(7)
     job.edit(retries=2)
@@ -70,20 +74,20 @@ def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
         job.refresh()
 
 
-def test_chain_is_kicked_together(client: raftq.Client, queue: str) -> None:
+def test_chain_is_retried_together(client: raftq.Client, queue: str) -> None:
     first = client.submit(queue=queue, body="x")
-    second = client.submit(queue=queue, body="y", depends=[[first.id, ["success"]]])
+    second = client.submit(queue=queue, body="y", depends=[[first.id, ["succeeded"]]])
 
     first.cancel()
     with pytest.raises(raftq.JobFailed):
         second.wait(20)
 
-    client.kick_all([second, first.id])
+    client.retry_all([second, first.id])
     assert [job.refresh().status for job in (first, second)] == ["queued", "blocked"]
 
-    client.kick_all([])
+    client.retry_all([])
     with pytest.raises(raftq.NotFound):
-        client.kick_all([2**40])
+        client.retry_all([2**40])
 
 
 def test_job_is_rerun_as_a_new_one(client: raftq.Client, queue: str) -> None:
@@ -104,7 +108,7 @@ def test_failed_unique_call_runs_again_unless_on_hold(client: raftq.Client, queu
     assert job.refresh().status == "buried"
     assert function.delay().job.id == job.id
     assert job.refresh().status == "queued"
-    job.bury()
+    job.hold()
     assert function.delay().job.id == job.id
     assert job.refresh().status == "buried"
 
@@ -182,15 +186,15 @@ def test_position_that_is_too_old_is_gone_at_every_node(mock: Mock) -> None:
         next(raftq.Client(mock.address).events("1.0"))
 
 
-def test_blocked_job_names_its_buried_dependency(client: raftq.Client, queue: str) -> None:
+def test_blocked_job_names_its_held_dependency(client: raftq.Client, queue: str) -> None:
     member = client.submit(queue=queue, body="x", groups=[queue])
     report = client.submit(queue=queue, body="report", depends=[[f"group:{queue}"]])
-    member.bury()
-    named = f"job {member.id} is buried"
+    member.hold()
+    named = f"job {member.id} is on hold"
     assert any(named in reason for reason in report.why())
     with pytest.raises(raftq.JobFailed, match=f"waits for job {member.id}, which is on hold") as raised:
         report.wait(60)
-    assert raised.value.status == "blocked"
+    assert (raised.value.state, raised.value.status) == ("waiting", "blocked")
 
     stage = client.submit_array([0], queue=queue, body="x", depends=[(report.id, ["success"])])
     with pytest.raises(raftq.GroupFailed, match=f"waits for job {member.id}"):

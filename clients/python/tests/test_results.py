@@ -126,7 +126,7 @@ def test_result_of_failed_job_is_none(client: raftq.Client, queue: str) -> None:
 
 
 def test_listed_job_fetches_its_missing_fields(client: raftq.Client, queue: str) -> None:
-    client.submit(queue=queue, body="x").bury()
+    client.submit(queue=queue, body="x").hold()
     assert [job.suspended for job in client.jobs(queue=queue)] == ["on_hold"]
     assert [job.wait_reasons[0]["code"] for job in client.jobs(queue=queue, fields="id")] == ["on_hold"]
 

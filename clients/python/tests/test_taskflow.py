@@ -99,7 +99,7 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
             assert [job.name for job in sorted(posted)] == ["a", "b1", "b2", "c"]
             assert next(self.board.iterjobs()).priority == jobs.JobPriority.VERY_HIGH
 
-    def test_trashed_job_can_be_kicked(self) -> None:
+    def test_trashed_job_can_be_retried(self) -> None:
         removed: queues.Queue[Any] = queues.Queue()
         posted: queues.Queue[Any] = queues.Queue()
         with base.connect_close(self.board):
@@ -115,7 +115,7 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
             assert job.state == states.COMPLETE
             assert self.board.job_count == 0
 
-            raftq.Client().job(job.id).kick()
+            raftq.Client().job(job.id).retry()
             assert posted.get(timeout=10) == job
             assert job.state == states.UNCLAIMED
 

@@ -65,15 +65,15 @@ def test_lone_wait_skips_intermediate_versions(mock: Mock) -> None:
 
 def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue: str) -> None:
     specs: list[Any] = [{"shell": "true"}, {"shell": "exit 3"}, *[{"queue": queue, "body": "x"}] * 4]
-    succeeded, failed, buried, canceled, deleted, waiting = jobs = client.submit_all(specs)
+    succeeded, failed, held, canceled, deleted, waiting = jobs = client.submit_all(specs)
     succeeded.wait(60).archive()
 
     with client._waiter.watch(job.id for job in jobs) as futures:
-        buried.bury()
+        held.hold()
         canceled.cancel()
         deleted.delete()
 
-        for job, future in zip((succeeded, failed, buried, canceled), futures):
+        for job, future in zip((succeeded, failed, held, canceled), futures):
             assert future.result(60) == job.refresh().fields
         assert isinstance(futures[4].exception(60), raftq.NotFound)
         assert not futures[5].done()

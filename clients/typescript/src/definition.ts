@@ -33,23 +33,26 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
 
 export type FinalStatus = "success" | "error" | "canceled";
 
+/** An outcome that a dependency accepts. The statuses `success` and `error` mean `succeeded` and `failed`. */
+type AcceptedOutcome = "succeeded" | "failed" | FinalStatus;
+
 /** What a submission does if another job has its unique key. */
 export type ConflictPolicy = "keep" | "retry_failed" | "skip_succeeded" | "add_if_failed" | "replace";
 
 /** The public members of a `Job`, which a job from another copy or version of this package also has. */
-type SubmittedJob = Omit<Job, "sendSignal" | "deliverSignal" | "stream">;
+type SubmittedJob = Omit<Job, "sendSignal" | "deliverSignal" | "stream" | "rerun" | "hold" | "unhold">;
 
 /** A submitted job, its ID, or an earlier request in the same batch. */
 export type JobReference = SubmittedJob | JobRequest | number;
 
 /**
- * A job that must succeed first, a job with other accepted statuses, or a group with its accepted outcomes. Only a
+ * A job that must succeed first, a job with other accepted outcomes, or a group with its accepted outcomes. Only a
  * member of the group can omit those, and then waits for its turn.
  */
 export type Dependency =
   | JobReference
-  | { job: JobReference; statuses: readonly FinalStatus[] | "any" }
-  | { group: string; statuses?: readonly FinalStatus[] | "any" };
+  | { job: JobReference; statuses: readonly AcceptedOutcome[] | "any" }
+  | { group: string; statuses?: readonly AcceptedOutcome[] | "any" };
 
 export interface JobOptions {
   /** Defaults to `default`. */

@@ -2,6 +2,7 @@
 
 import { types } from "node:util";
 import { brand } from "./brand.js";
+import type { JobState, JobStatus } from "./wire.js";
 
 /** A code from the HTTP API, or a code that the client adds. Later servers can add codes. */
 export type ErrorCode =
@@ -83,9 +84,24 @@ export class OutcomeUnknownError extends RaftqError {
   }
 }
 
+/** The state of a record that has only a status. */
+export const USUAL_STATES: Record<JobStatus, JobState> = {
+  queued: "waiting",
+  blocked: "waiting",
+  delayed: "scheduled",
+  reserved: "running",
+  running: "running",
+  canceling: "running",
+  success: "succeeded",
+  buried: "failed",
+  error: "failed",
+  canceled: "canceled",
+};
+
 export interface JobFailure {
   jobId: number;
-  /** `blocked` means that the job cannot run, because a job that it needs is buried. */
+  /** `waiting` means that the job cannot run, because a job that it needs has failed or is on hold. */
+  state?: JobState | null | undefined;
   status: "blocked" | "buried" | "canceled" | "error";
   /** The job's `fail_reason`, such as `error` or `lost_contact`. */
   reason: string | null;
@@ -103,17 +119,20 @@ export class JobFailedError extends RaftqError implements JobFailure {
 
   override name = "JobFailedError";
   readonly jobId: number;
+  readonly state: JobState;
   readonly status: JobFailure["status"];
   readonly reason: string | null;
   readonly error: string | null;
   readonly summary: string | null;
 
-  constructor({ jobId, status, reason, error, summary = null }: JobFailure) {
+  constructor({ jobId, state: reported, status, reason, error, summary = null }: JobFailure) {
+    const state = reported ?? USUAL_STATES[status];
     const line = summary ?? error?.split("\n", 1)[0] ?? reason;
-    super("job_failed", `job ${jobId} did not succeed (${status})${line ? `: ${line}` : ""}`, {
+    super("job_failed", `job ${jobId} did not succeed (${state.replace("_", " ")})${line ? `: ${line}` : ""}`, {
       details: { status, reason, error },
     });
     this.jobId = jobId;
+    this.state = state;
     this.status = status;
     this.reason = reason;
     this.error = error;

@@ -161,7 +161,7 @@ export class Job<Result = unknown> {
     });
   }
 
-  /** Yields the job or its latest continuation now and after each change of its status or progress, until it ends or is buried. */
+  /** Yields the job or its latest continuation now and after each change of its status or progress, until it ends, fails or is on hold. */
   async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
     let previous: WireJob | undefined;
     while (!previous || !isSettled(previous.status)) {
@@ -219,11 +219,26 @@ export class Job<Result = unknown> {
     await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/cancel`, { body }), signal);
   }
 
-  /** Requeues a failed or canceled job with all of its retries, or runs a delayed job now. */
+  /** Runs a failed or canceled job again, or starts a retrying or scheduled job now. A job on hold is a `conflict`. */
   async retry({ fromStep, signal }: RetryOptions = {}): Promise<void> {
-    const route = fromStep === undefined ? "kick" : "retry";
     const body = encodeJson({ from_step: fromStep }, "fromStep");
-    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/${route}`, { body }), signal);
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/retry`, { body }), signal);
+  }
+
+  /** Submits a copy of the job, even if the job has succeeded, and returns the copy. */
+  async rerun({ signal }: CallOptions = {}): Promise<Job<Result>> {
+    const copy = await this.#api.send<Submitted>(new Call("POST", `/v1/jobs/${this.id}/rerun`, { body: "{}" }), signal);
+    return new Job<Result>(this.#api, copy.id, copy);
+  }
+
+  /** Keeps the job from starting until `unhold`. */
+  async hold({ signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/hold`, { body: "{}" }), signal);
+  }
+
+  /** Lifts the job's hold. A failed job is a `conflict`. */
+  async unhold({ signal }: CallOptions = {}): Promise<void> {
+    await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/unhold`, { body: "{}" }), signal);
   }
 
   /** Sends a JSON value to the job's `waitFor`. The job stores a signal that arrives before its wait. */
@@ -262,7 +277,8 @@ export class Job<Result = unknown> {
     const job = await followContinuations(await wait(this.id), wait);
 
     if (job.status === "success") return resultOf(job) as Result;
-    throw new JobFailedError({ jobId: job.id, status: job.status, reason: job.fail_reason, ...failureOf(job) });
+    const { id: jobId, state, status, fail_reason: reason } = job;
+    throw new JobFailedError({ jobId, state, status, reason, ...failureOf(job) });
   }
 }
 

@@ -15,7 +15,7 @@ const PAGE_JOBS = 200;
 /** Selects the jobs that match all of the given fields. */
 export interface JobSelection extends CallOptions {
   state?: JobState | readonly JobState[] | undefined;
-  /** `failed` is short for `buried` and `error`. */
+  /** Prefer `state`, because `failed` here includes jobs on hold. */
   status?: JobStatus | "failed" | readonly (JobStatus | "failed")[] | undefined;
   queue?: string | undefined;
   group?: string | undefined;

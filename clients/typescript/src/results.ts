@@ -1,7 +1,7 @@
 /** The outcomes of other jobs: of a step's children, a job's dependencies or a group's members. */
 
-import { JobFailedError, RaftqError } from "./errors.js";
-import type { JobStatus, WireResult, WireResultPage } from "./wire.js";
+import { JobFailedError, RaftqError, USUAL_STATES } from "./errors.js";
+import type { JobState, JobStatus, WireResult, WireResultPage } from "./wire.js";
 
 export class JobOutcome<Result = unknown> {
   readonly id: number;
@@ -13,6 +13,7 @@ export class JobOutcome<Result = unknown> {
   /** The job's row of a table. */
   readonly params: Record<string, unknown> | null;
   /** `deleted` also covers a job that the submitter cannot access. */
+  readonly state: JobState | "deleted";
   readonly status: JobStatus | "deleted";
   readonly failReason: string | null;
   readonly error: string | null;
@@ -27,6 +28,7 @@ export class JobOutcome<Result = unknown> {
     this.group = record.group ?? null;
     this.index = record.index ?? null;
     this.params = (record.params ?? null) as Record<string, unknown> | null;
+    this.state = record.state ?? (record.status ? USUAL_STATES[record.status] : "deleted");
     this.status = record.status ?? "deleted";
     this.failReason = record.fail_reason ?? null;
     this.error = record.error ?? null;
@@ -36,14 +38,14 @@ export class JobOutcome<Result = unknown> {
 
   /** Returns the result if the job has succeeded. Otherwise throws `job_failed`, `result_deleted` or `not_final`. */
   result(): Result {
-    const { id, status, failReason, error, summary } = this;
+    const { id, state, status, failReason, error, summary } = this;
     if (status === "success") return this.value as Result;
     if (status === "error" || status === "canceled" || status === "buried") {
-      throw new JobFailedError({ jobId: id, status, reason: failReason, error, summary });
+      throw new JobFailedError({ jobId: id, state: state as JobState, status, reason: failReason, error, summary });
     }
     const details = { id, status };
     if (status === "deleted") throw deletedError(`the result of job ${id}`, details);
-    throw new RaftqError("not_final", `cannot read the result of job ${id}: it is ${status}; wait for it`, { details });
+    throw new RaftqError("not_final", `cannot read the result of job ${id}: it is ${state}; wait for it`, { details });
   }
 }
 

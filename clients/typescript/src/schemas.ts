@@ -150,6 +150,7 @@ export type Bulk = {
   from_step?: string;
   kill?: boolean;
   limit?: number;
+  list_ids?: boolean;
   priority?: Priority;
   reason?: Text;
   select: Selection;
@@ -160,6 +161,8 @@ export type BulkAnswer = {
   changed: number;
   continued_workflows?: number;
   dependents?: number[];
+  first_rejection?: string;
+  ids?: number[];
   matched: number;
   next: string | null;
   refusals: Refusal[];
@@ -360,7 +363,7 @@ export type DemandList = {
   next?: string;
 };
 
-export type Depends = [number | string, ("success" | "error" | "canceled")[]?];
+export type Depends = [number | string, ("succeeded" | "failed" | "canceled" | "success" | "error")[]?];
 
 export type Deploy = {
   dry_run?: boolean;
@@ -404,10 +407,12 @@ export type Edit = {
   env?: Record<string, string | null> | null;
   env_file?: string | null;
   expire_ms?: number | null;
+  from_step?: string;
   grace_s?: number | null;
   groups?: Name[] | null;
   index?: number | null;
   keep_output?: boolean | null;
+  keep_steps?: boolean;
   kind?: Name | null;
   later_expire_ms?: (number | null)[] | null;
   lease_ms?: number | null;
@@ -587,6 +592,7 @@ export type FailureGroup = {
 
 export type FailureVariant = {
   count: number;
+  filter: string;
   text: string;
 };
 
@@ -1249,6 +1255,13 @@ export type Output = {
 
 export type Overlap = "allow" | "skip";
 
+export type ParsedValues = {
+  count?: number;
+  duration_ms?: number;
+  next?: number[];
+  period_ms?: number;
+};
+
 export type PauseWorker = {
   gpus?: string[];
 };
@@ -1300,6 +1313,11 @@ export type Policy = {
   live_jobs_max?: number;
   on_failure_run?: string | null;
   pool_timeout_ms?: number;
+};
+
+export type PolicyPreview = {
+  archive_after_ms: number | null;
+  would_delete: number;
 };
 
 export type Pool = {
@@ -1587,6 +1605,16 @@ export type Schedule = {
   whole_run?: boolean;
 };
 
+export type ScheduleEdit = {
+  cron?: string;
+  every_ms?: number;
+  missed?: Missed;
+  overlap?: Overlap;
+  spec?: Edit;
+  time_zone?: string;
+  whole_run?: boolean;
+};
+
 export type ScheduleEntry = {
   cron?: string;
   every_ms?: number;
@@ -1617,12 +1645,14 @@ export type SelectResponse = {
 
 export type Selection = {
   name?: string;
+  among?: string | number | (number | string)[];
   archived?: boolean;
   filter?: string;
   group?: string;
   ids?: string | number | (number | string)[];
   index?: string | number | (number | string)[];
   key?: string;
+  members?: string;
   queue?: string;
   search?: string;
   state?: string | JobState[];
@@ -1650,6 +1680,7 @@ export type SetDrain = {
 
 export type SetLimit = {
   delay_ms?: number;
+  if_absent?: boolean;
   max?: number | null;
   rate?: string | null;
 };
@@ -1676,6 +1707,8 @@ export type SetQueue = {
 export type Signal = {
   name: Name;
   key?: string;
+  op?: number;
+  step?: Name;
   value?: unknown;
 };
 

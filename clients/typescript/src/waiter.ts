@@ -20,7 +20,7 @@ const MAX_ID_LIST_BYTES = 7_800;
 const LONG_POLL_MS = 5_000;
 /** A short poll lasts for a millisecond per job, which bounds the load on the node, but at least this long. */
 const MIN_SHORT_POLL_MS = 100;
-const SELECTION = "status=success,error,canceled,buried&fields=id,status,fail_reason,ops";
+const SELECTION = "status=success,error,canceled,buried&fields=id,state,status,fail_reason,ops";
 
 type ListedJob = SettledJob | { id: number; missing: true };
 
@@ -59,7 +59,7 @@ export class JobWaiter {
 
   constructor(private readonly api: Api) {}
 
-  /** Resolves when the job has finished or is buried. Rejects if it is stuck behind a buried job. */
+  /** Resolves when the job has finished, has failed or is on hold. Rejects if it is stuck behind such a job. */
   async wait(id: number, signal: AbortSignal | undefined): Promise<SettledJob> {
     this.api.checkOpen();
     signal?.throwIfAborted();

@@ -49,8 +49,8 @@ export interface WireJob
   })[];
 }
 
-/** A job that has finished or is buried, with the fields that describe its outcome. */
-export interface SettledJob extends Pick<WireJob, "id" | "fail_reason" | "ops">, ContinuationLinks {
+/** A job that has finished, has failed or is on hold, with the fields that describe its outcome. */
+export interface SettledJob extends Pick<WireJob, "id" | "state" | "fail_reason" | "ops">, ContinuationLinks {
   status: Extract<JobStatus, "success" | "error" | "canceled" | "buried">;
 }
 

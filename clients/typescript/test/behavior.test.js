@@ -115,6 +115,21 @@ test("throw_permanent_error_skips_retries_until_a_manual_retry", async (t) => {
   assert.equal(await job.result(), null);
 });
 
+test("hold_is_lifted_only_by_unhold_and_rerun_makes_a_copy", async (t) => {
+  const { raftq, task, work } = setUp(t);
+  const job = await raftq.submit(task);
+  const next = await raftq.submit(task, null, { dependsOn: [{ job, statuses: ["succeeded", "failed"] }] });
+  await job.hold();
+  await assert.rejects(job.result(), { state: "on_hold", message: /\(on hold\)/ });
+  await assert.rejects(job.retry(), { code: "conflict" });
+  await job.unhold();
+  work(() => 7);
+  assert.equal(await next.result(), 7);
+  const copy = await next.rerun();
+  assert.ok(copy.id > next.id);
+  assert.equal(await copy.result(), 7);
+});
+
 test("fail_without_a_hook_logs_each_failed_attempt_but_no_snooze", async (t) => {
   const { raftq, task, work } = setUp(t, { retries: 1 });
   const log = t.mock.method(console, "error", () => undefined);

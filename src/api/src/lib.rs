@@ -90,7 +90,7 @@ pub use messages::groups::{
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{
-    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
+    ArchiveAge, ArchiveAnswer, ArchiveRequest, CancelRequest, DrainRequest, DrainView, HoldRequest, JobAnswer,
     JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueView, RerunRequest,
     RetryRequest, StatusName, parse_status, statuses_meant,
 };

@@ -72,11 +72,9 @@ pub enum Command {
     #[command(after_help = "The output and the exit code follow `raftq results`.\n\nExamples:\n  raftq inputs 17")]
     Inputs(results::InputsArgs),
     /// Print the results of selected jobs
-    #[command(
-        after_help = "A pipe gets one JSON object per job, with its id, status, and result or error. Exits with \
+    #[command(after_help = "A pipe gets one JSON object per job, with its id, state, and result or error. Exits with \
                             1 if any job has not succeeded or was deleted.\n\n\
-                            Examples:\n  raftq results --group nightly"
-    )]
+                            Examples:\n  raftq results --group nightly")]
     Results(results::ResultsArgs),
     /// Wait for jobs to finish
     #[command(after_help = "Waits for all selected jobs. Exits with 0 if every job succeeded, and with 1 if any job \
@@ -123,8 +121,8 @@ pub enum Command {
     Signal(signal::SignalArgs),
     /// Run failed or canceled jobs again
     #[command(
-        after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a delayed job \
-                      or a job on hold starts that job, but a selection never lifts a hold. Without IDs, --since or \
+        after_help = "A job keeps its ID and gets all of its automatic retries back. Passing the ID of a scheduled \
+                      or retrying job starts it now. To lift a hold, use `raftq unhold`. Without IDs, --since or \
                       a state, only unfinished jobs are selected, so add `--state failed,canceled` to include \
                       finished jobs. A selection skips child jobs whose failure a parent has received.\n\n\
                       Examples:\n  raftq retry 17\n  raftq retry 17 --from ship\n  \

@@ -343,6 +343,8 @@ rules! {
         /// A unique key never joins the work of different tenants, kinds or users, changed work starts without the old
         /// checkpoint, and no submission retries a job that must not run twice.
         keys_separate_work,
+        /// The stored message of a failed dependency names states instead of statuses.
+        messages_name_states,
         /// The limit on live jobs also bounds their memory.
         live_jobs_fit_in_memory,
         /// Jobs are indexed by their output files, so that a replacing job can start its file afresh.

@@ -93,7 +93,7 @@ fn wait_with_selection_covers_matching_jobs() {
     let mut rows: Vec<&str> = printed.lines().filter(|line| !line.starts_with("raftq: ")).collect();
     rows.sort_unstable();
     assert_eq!(exit, Some(0));
-    assert_eq!(rows, ids.each_ref().map(|id| format!("{id}\tsuccess\t0")));
+    assert_eq!(rows, ids.each_ref().map(|id| format!("{id}\tsucceeded\t0")));
 
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
     assert_eq!(named.code, 1, "{}{}", named.stdout, named.stderr);
@@ -102,7 +102,7 @@ fn wait_with_selection_covers_matching_jobs() {
     // Jobs that have already failed are included, so that the exit code does not depend on when the wait starts.
     let failed = raftq(&cluster, &["wait", "-g", "evening"]);
     assert_eq!(failed.code, 1, "{}", failed.stderr);
-    assert_eq!(failed.stdout, "1\terror\t1\n", "{}", failed.stderr);
+    assert_eq!(failed.stdout, "1\tfailed\t1\n", "{}", failed.stderr);
 
     let none = raftq(&cluster, &["wait", "-g", "nihgt"]);
     assert_eq!(none.code, 1);
@@ -138,7 +138,7 @@ fn submit_with_ineffective_dependency_prints_warning() {
     assert_eq!(submit(&["--limit", "db", "--limit", "new:3", "--wait"]).stderr.lines().count(), 1);
     assert_says(
         &submit(&["-d", "2"]),
-        "the new job waits for job 2, which has failed or is on hold: `raftq retry 2` runs it",
+        "the new job waits for job 2, which has failed or is on hold; `raftq retry 2` or `raftq unhold 2` runs it",
     );
 
     let dependency_flags: Vec<String> = (0..101).flat_map(|_| ["-d".to_owned(), "1".to_owned()]).collect();
@@ -151,7 +151,7 @@ fn idle_worker_on_exit_reports_delayed_jobs() {
     raftq(&cluster, &["submit", "-q", "burst", "-r", "2", "--", "false"]);
     let output = raftq(&cluster, &["worker", "-q", "burst", "--exit-when-idle"]);
     assert_eq!(output.code, 0);
-    assert_says(&output, "queue burst still has 1 delayed job");
+    assert_says(&output, "queue burst still has 1 retrying job");
 }
 
 #[test]
@@ -164,8 +164,8 @@ fn why_reports_buried_dependency() {
 
     let output = raftq(&cluster, &["why", &id.to_string()]);
 
-    assert!(output.stdout.starts_with(&format!("blocked: waiting for job {blocker}")), "{}", output.stdout);
-    assert_says(&output, &format!("job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it"));
+    assert!(output.stdout.starts_with(&format!("waiting: waiting for job {blocker}")), "{}", output.stdout);
+    assert_says(&output, &format!("job {blocker}, which has failed or is on hold; `raftq retry {blocker}` or"));
 }
 
 #[test]

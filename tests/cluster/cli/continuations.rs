@@ -29,7 +29,7 @@ fn wait_and_watch_continued_job_report_the_last_continuation() {
     session.submit(&session.task(1));
     session.succeed(&session.take(), json!(1));
 
-    for (ids, rows) in [("1", "3\tburied\t1\n"), ("1 4", "4\tsuccess\t-\n3\tburied\t1\n")] {
+    for (ids, rows) in [("1", "3\tfailed\t1\n"), ("1 4", "4\tsucceeded\t-\n3\tfailed\t1\n")] {
         let waited = bash(&cluster, &format!("raftq wait {ids}"));
         assert_eq!(waited.code, 1);
         assert_eq!(waited.stdout.as_str(), rows);
@@ -56,7 +56,7 @@ fn signal_and_cancel_continued_job_name_the_recipient() {
 
     assert_view(&cluster, "signal 1 add", &["Sent signal add to job 3 (waiting)."]);
     session.fail(&claim_with_outcomes(&session), "exception");
-    assert_eq!(piped_with_note(&cluster, "signal 1 add", "job 3 has failed"), "3\tburied\n");
+    assert_eq!(piped_with_note(&cluster, "signal 1 add", "job 3 has failed"), "3\tfailed\n");
     assert_eq!(piped_with_note(&cluster, "signal --unique counter add", "job 3 has failed"), "3\n");
     assert_view(&cluster, "show 3", &["Unread: 3 signals add."]);
 
@@ -90,16 +90,16 @@ fn change_first_job_of_chain_changes_the_last() {
     let session = continue_twice(&cluster);
     let note = "job 1 has continued as job 3";
 
-    assert_eq!(piped_with_note(&cluster, "hold 1", note), "1\tburied\n");
-    assert_eq!(piped_with_note(&cluster, "unhold 1", note), "1\tqueued\n");
-    assert_eq!(piped(&cluster, "edit --name tally --priority high"), "3\tqueued\n");
+    assert_eq!(piped_with_note(&cluster, "hold 1", note), "1\ton_hold\n");
+    assert_eq!(piped_with_note(&cluster, "unhold 1", note), "1\twaiting\n");
+    assert_eq!(piped(&cluster, "edit --name tally --priority high"), "3\twaiting\n");
     piped_with_note(&cluster, "edit 1 --set comment=edited", note);
     assert_eq!(session.job(3)["comment"], "edited");
 
     session.fail(&claim_with_outcomes(&session), "exception");
     assert!(piped(&cluster, "retry -q q --state succeeded").contains("changed\t0\n"));
     assert!(piped(&cluster, "retry 1 2 --dry-run").contains("would_change\t1\n"));
-    assert_eq!(piped_with_note(&cluster, "retry 1", note), "1\tqueued\n");
+    assert_eq!(piped_with_note(&cluster, "retry 1", note), "1\twaiting\n");
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn read_chain_without_its_middle_reaches_the_last_job_and_reports_the_gap() {
     piped(&cluster, "delete 2");
 
     assert_eq!(piped(&cluster, "result 1"), "\"total\"\n");
-    assert_eq!(piped_with_note(&cluster, "wait 1", "continues as job 3"), "3\tsuccess\t-\n");
+    assert_eq!(piped_with_note(&cluster, "wait 1", "continues as job 3"), "3\tsucceeded\t-\n");
     piped_with_note(&cluster, "watch 1", "job 2 was deleted");
 
     let page = session.get("/v1/jobs/1/stream").ok();

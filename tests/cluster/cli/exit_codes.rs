@@ -57,7 +57,7 @@ fn note_on_terminal_starts_on_new_line() {
     let on_terminal = bash(&cluster, &format!("script -qec '{follow}' /dev/null")).stdout;
     assert!(on_terminal.contains("abc\r\nraftq: job 1: succeeded"), "{on_terminal}");
     let piped = bash(&cluster, &format!("{follow} 2>&1")).stdout;
-    assert!(piped.contains("abcraftq: job 2: success"), "not a byte is added to what programs read: {piped}");
+    assert!(piped.contains("abcraftq: job 2: succeeded"), "not a byte is added to what programs read: {piped}");
 }
 
 #[test]

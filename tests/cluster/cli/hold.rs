@@ -26,11 +26,11 @@ fn unhold_by_id_rejects_failed_and_missing_jobs() {
 
     let output = bash(&cluster, "raftq unhold 1-3 99");
     assert_eq!(output.code, 1, "{}", output.stderr);
-    assert_eq!(output.stdout, "2\tdelayed (unchanged)\n3\tqueued\n", "{}", output.stderr);
+    assert_eq!(output.stdout, "2\tscheduled (unchanged)\n3\twaiting\n", "{}", output.stderr);
     assert!(output.stderr.contains("raftq retry 1"), "{}", output.stderr);
     assert!(output.stderr.contains("job 99"), "{}", output.stderr);
     assert_eq!(bash_ok(&cluster, "raftq list 1 -o version"), failed_version);
 
-    assert_eq!(bash_ok(&cluster, "raftq unhold 3"), "3\tqueued (unchanged)\n");
+    assert_eq!(bash_ok(&cluster, "raftq unhold 3"), "3\twaiting (unchanged)\n");
     assert_eq!(bash(&cluster, "raftq unhold").code, 2);
 }

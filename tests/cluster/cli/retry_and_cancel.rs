@@ -6,7 +6,7 @@ use crate::harness::{
 };
 
 #[test]
-fn retry_by_selection_repeatedly_never_lifts_a_hold() {
+fn retry_never_lifts_a_hold() {
     let cluster = cluster_with_held_job();
     bash_ok(&cluster, "raftq pause default");
     for _ in 0..2 {
@@ -15,7 +15,13 @@ fn retry_by_selection_repeatedly_never_lifts_a_hold() {
         assert!(retry.stderr.contains("skipped 1 job on hold"), "{}", retry.stderr);
         assert_eq!(listed_statuses(&cluster), "queued delayed buried");
     }
-    assert_eq!(bash_ok(&cluster, "raftq retry 3"), "3\tqueued\n");
+    for ids in ["3", "1 3", "3 -g night"] {
+        let retry = bash(&cluster, &format!("raftq retry {ids}"));
+        assert_eq!(retry.code, 1, "{}", retry.stderr);
+        assert!(retry.stderr.contains("raftq unhold 3"), "{}", retry.stderr);
+    }
+    assert!(bash(&cluster, "raftq retry 3 --dry-run").stderr.contains("1 job would be rejected"));
+    assert_eq!(bash_ok(&cluster, "raftq list 3 -o state"), "on_hold\n");
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn inspect_jobs_in_each_state_shows_counts_and_selects_the_same_jobs() {
         assert!(piped(&cluster, &format!("delete --state {state} --dry-run")).starts_with("matched\t1\n"), "{state}");
     }
 
-    assert!(!piped(&cluster, "show 2").contains("retrying"));
+    assert!(piped(&cluster, "show 2").contains("state\tretrying\n"));
 }
 
 #[test]

@@ -86,10 +86,10 @@ fn edit_with_submit_flags_changes_only_the_named_fields() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq submit -g s --array 1-2 --delay 1h --cores .5 --stdout out-%a -e A=old -- false");
     let edit = "raftq edit -g s --ram 1MiB --delay 1h -e B=new --shell 'echo $RAFTQ_INDEX $A $B'";
-    assert_eq!(bash_ok(&cluster, edit), "1\tdelayed\n2\tdelayed\n");
+    assert_eq!(bash_ok(&cluster, edit), "1\tscheduled\n2\tscheduled\n");
     let edited = "raftq list -o index --filter 'needs.cores = 0.5 and needs.ram_mb = 1'";
     assert_eq!(bash_ok(&cluster, edited), "1\n2\n");
-    assert_eq!(bash_ok(&cluster, "raftq edit 1 --delay 1h"), "1\tdelayed\n");
+    assert_eq!(bash_ok(&cluster, "raftq edit 1 --delay 1h"), "1\tscheduled\n");
 
     bash_ok(&cluster, "script -qec 'raftq edit -y -g s --delay 0' /dev/null && raftq wait -g s");
     assert_eq!(bash_ok(&cluster, "cat out-1 out-2"), "1 old new\n2 old new\n");

@@ -39,10 +39,13 @@ fn inspect_pipeline_on_terminal_uses_the_vocabulary() {
     assert_view(&cluster, "groups night", &["Jobs 1 failed, 2 waiting, 1 succeeded, 1 on hold\n"]);
 
     assert_eq!(piped(&cluster, "list 1 4 5 -o status"), "buried\nsuccess\nburied\n");
+    assert_eq!(bash(&cluster, "raftq list 1 4 5 | cut -f2").stdout, "failed\nsucceeded\non_hold\n");
+    assert_eq!(piped(&cluster, "list -g night --filter status=failed -o id"), "1\n");
+    assert_eq!(bash(&cluster, "raftq events --from 0.0 --kind on_hold --count 1 | cut -f2").stdout, "on_hold\n");
     assert_eq!(piped(&cluster, "queues"), "default\tfalse\t0\t0\t2\t4\t0\t0\t0\t1\t0\t0\n");
     assert!(piped(&cluster, "groups night").starts_with("night\t5\t2\t0\t1\t1\t1\t0\t"));
     let fields = piped(&cluster, "show 1");
-    assert!(fields.contains("status\tburied\n"), "{fields}");
+    assert!(fields.contains("state\tfailed\n") && !fields.contains("buried"), "{fields}");
     assert!(!fields.contains("wait_reasons"), "{fields}");
     assert_eq!(bash(&cluster, "raftq groups nihgt").code, 1);
 }

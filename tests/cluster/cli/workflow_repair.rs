@@ -50,7 +50,7 @@ fn retry_by_selection_skips_child_whose_parent_received_its_failure() {
 
     piped_with_note(&cluster, "retry --state failed", "skipped 1 child job whose failure");
     assert_eq!([1, 2].map(|id| session.status(id)), ["queued", "error"]);
-    assert_eq!(piped(&cluster, "retry 2"), "2\tqueued\n");
+    assert_eq!(piped(&cluster, "retry 2"), "2\twaiting\n");
 }
 
 #[test]

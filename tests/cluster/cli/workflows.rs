@@ -47,11 +47,11 @@ fn inspect_suspended_workflow_shows_waits_steps_and_stuck_child() {
 
     assert_contains(
         &piped(&cluster, "why 1"),
-        &["blocked: sleeping in step cool-off; ends 2", "approval; times out 2"],
+        &["waiting: sleeping in step cool-off; ends 2", "approval; times out 2"],
     );
     assert_contains(
         &piped(&cluster, "show 1"),
-        &["step\tlist: run, success, 1.5s, [\"a.jpg\"]\n", "child\t3: error, "],
+        &["step\tlist: run, succeeded, 1.5s, [\"a.jpg\"]\n", "child\t3: failed, "],
     );
     assert!(!piped(&cluster, "show 2 --all").contains("step"), "the output for other jobs is unchanged");
     let document: Value = serde_json::from_str(&piped(&cluster, "show 1 --json")).unwrap();
@@ -80,8 +80,8 @@ fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
     assert_contains(&invalid.stderr, &["--text yes"]);
     assert_contains(&bash(&cluster, "raftq signal 1 aproval -1").stderr, &["waiting for signal approval"]);
 
-    assert_eq!(piped(&cluster, "signal 1 approval '[12345678901234567890123]' --key k"), "1\tqueued\n");
-    assert_eq!(piped(&cluster, "signal 1 approval --text no --key k"), "1\tqueued (unchanged)\n");
+    assert_eq!(piped(&cluster, "signal 1 approval '[12345678901234567890123]' --key k"), "1\twaiting\n");
+    assert_eq!(piped(&cluster, "signal 1 approval --text no --key k"), "1\twaiting (unchanged)\n");
     assert_contains(&session.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
 
     assert_view(&cluster, "why 1", &["only a worker whose client supports workflows"]);
@@ -110,7 +110,7 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
     session.lease_ok(grant.item("record", report));
     session.lease_ok(grant.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
     assert_view(&cluster, "show 1", &["card run abandoned", "alert run running", "2 signals paid"]);
-    assert_contains(&piped(&cluster, "show 1"), &["success, 0ms, [\"xxx", "step\talert: run, running\n"]);
+    assert_contains(&piped(&cluster, "show 1"), &["succeeded, 0ms, [\"xxx", "step\talert: run, running\n"]);
     assert_contains(&piped(&cluster, "show 1 --steps"), &[&"x".repeat(300)]);
 
     session.lease_ok(grant.item("suspend", json!({"steps": [{"name": "alert", "type": "run"}]})));
@@ -127,10 +127,10 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
     assert_contains(&bash(&cluster, "raftq retry 1").stderr, &[advice]);
     fail();
     assert_contains(&bash(&cluster, "raftq retry 1 --from shpi").stderr, &["no step 'shpi'"]);
-    assert_eq!(piped(&cluster, "retry 1 --from ship"), "1\tqueued\n");
+    assert_eq!(piped(&cluster, "retry 1 --from ship"), "1\twaiting\n");
     assert_contains(
         &piped(&cluster, "show 1"),
-        &["charge: run, success", "ship: run, reopened", "alert: run, reopened"],
+        &["charge: run, succeeded", "ship: run, reopened", "alert: run, reopened"],
     );
 
     assert_contains(&bash(&cluster, "raftq cancel 1").stderr, &["raftq cancel --force 1"]);

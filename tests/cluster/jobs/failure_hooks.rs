@@ -20,7 +20,7 @@ fn failure_hook_receives_job_and_cause() {
     let line = "echo the disk is full '$(reboot)' \"$HOME\" >&2; exit 3";
     let id = raftq_ok(&cluster, &["submit", "--name", "nightly", "--shell", line]).stdout;
     let notifications = eventually("the hook has run", SOON, || fs::read_to_string(&report).ok());
-    for part in [&format!("job {} (nightly): buried", id.trim()), "exit code 3", line, "the disk is full $(reboot) /"] {
+    for part in [&format!("job {} (nightly): failed", id.trim()), "exit code 3", line, "the disk is full $(reboot) /"] {
         assert!(notifications.contains(part), "no {part} in {notifications}");
     }
     fs::remove_file(&report).expect("it was there");
@@ -37,7 +37,7 @@ fn failure_hook_receives_job_and_cause() {
     let notifications = eventually("the job's own hook has run", SOON, || {
         fs::read_to_string(&report).ok().filter(|text| !text.is_empty())
     });
-    assert_eq!(notifications, "buried: exit_nonzero, exit code 5 in /usr\n");
+    assert_eq!(notifications, "failed: exit_nonzero, exit code 5 in /usr\n");
 
     let client = cluster.client();
     eventually("the hook has failed", SOON, || (client.list("status=buried").len() == 4).then_some(()));

@@ -125,6 +125,22 @@ async fn start_test_node_with_unusable_binary_explains_the_failure() {
 }
 
 #[tokio::test]
+async fn hold_is_lifted_only_by_unhold() -> anyhow::Result<()> {
+    let node = start_node().await;
+    let job = node.client().submit(Step::Succeed).await?;
+
+    job.hold().await?;
+    assert!(job.wait().await.unwrap_err().to_string().contains("(on hold)"));
+    assert!(job.retry().await.unwrap_err().to_string().contains("raftq unhold"));
+    job.unhold().await?;
+    assert_eq!(job.info().await?.state, Some(JobState::Waiting));
+
+    job.cancel().await?;
+    assert!(job.rerun().await?.id() > job.id());
+    Ok(())
+}
+
+#[tokio::test]
 async fn wait_behind_failed_job_ends_and_names_that_job() -> anyhow::Result<()> {
     let node = start_node().await;
     let client = node.client();

@@ -144,7 +144,7 @@ async fn fail_in_group_with_max_fails_holds_the_rest_and_runs_the_error_callback
     for number in [0, 1] {
         client.submit(Double(number)).group("batch").max_fails(1).await.unwrap();
     }
-    client.submit(Double(2)).after_group_outcome("batch", &[GroupOutcome::Error]).await.unwrap();
+    client.submit(Double(2)).after_group_outcome("batch", &[raftq::client::JobState::Failed]).await.unwrap();
     client.submit(Double(3)).after_group_outcome("batch", &[GroupOutcome::Success]).await.unwrap();
 
     drain(&node, &picky_doubler(node.client())).await;

@@ -204,5 +204,5 @@ fn why_for_delayed_job_prints_due_time() {
     assert_eq!(session.get(&format!("/v1/jobs/{later}/why")).ok()["ready_at"], at_ms);
 
     let why = Process::output_with(&cluster, &[("TZ", "UTC")], &["why", &later.to_string()]).1;
-    assert_eq!(why, "delayed: waiting for the start time; due 2030-03-17 17:46:40\n");
+    assert_eq!(why, "scheduled: waiting for the start time; due 2030-03-17 17:46:40\n");
 }

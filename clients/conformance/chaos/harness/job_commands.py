@@ -59,6 +59,8 @@ COMMANDS = {
     "raftq logs": Command(Role.READS_JOB, "failed", "raftq logs $jobs"),
     "raftq why": Command(Role.READS_JOB, "failed", "raftq why $jobs"),
     "retryJob": Command(Role.CHANGES_WORKFLOW, "failed", "POST /v1/jobs/$id/retry {}"),
+    "holdJob": Command(Role.CHANGES_WORKFLOW, "waiting", "POST /v1/jobs/$id/hold {}"),
+    "unholdJob": Command(Role.CHANGES_WORKFLOW, "on_hold", "POST /v1/jobs/$id/unhold {}"),
     "kickJob": Command(Role.CHANGES_WORKFLOW, "failed", "POST /v1/jobs/$id/kick {}"),
     "buryJob": Command(Role.CHANGES_WORKFLOW, "waiting", "POST /v1/jobs/$id/bury {}"),
     "cancelJob": Command(Role.CHANGES_WORKFLOW, "waiting", "POST /v1/jobs/$id/cancel {}"),

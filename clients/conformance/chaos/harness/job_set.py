@@ -75,7 +75,7 @@ class JobSet:
 
         changes: dict[str, Callable[[], object]] = {
             "waiting": lambda: None,
-            "on_hold": lambda: self._admin.call("POST", f"/v1/jobs/{job}/bury", {}),
+            "on_hold": lambda: self._admin.call("POST", f"/v1/jobs/{job}/hold", {}),
             "buried": fail,
             "failed": fail,
             "canceled": lambda: self._admin.call("POST", f"/v1/jobs/{job}/cancel", {}),

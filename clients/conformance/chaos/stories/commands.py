@@ -84,7 +84,7 @@ def late_job(story: Story) -> None:
 
     if view["status"] != "success":
         story.request("PATCH", f"/v1/jobs/{job}", {"expire_ms": None})
-        story.request("POST", f"/v1/jobs/{job}/kick", {})
+        story.request("POST", f"/v1/jobs/{job}/retry", {})
         story.result(job)
 
 

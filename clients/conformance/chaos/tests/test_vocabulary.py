@@ -43,7 +43,7 @@ def submit_jobs(terminal):
         items = [finish(grants[0], outcome="success")]
         items += [finish(grant, outcome="failure", fail_reason="Broken") for grant in grants[1:3]]
         terminal.worker_api.call("POST", "/v1/leases", {"items": items})
-        terminal.api.call("POST", f"/v1/jobs/{ids[4]}/bury", {})
+        terminal.api.call("POST", f"/v1/jobs/{ids[4]}/hold", {})
         terminal.api.call("POST", f"/v1/jobs/{ids[5]}/cancel", {})
         ids += terminal.api.submit([spec | {"depends": [[job, ["success", "canceled"]] for job in ids]}])
 
@@ -113,7 +113,7 @@ def test_every_job_route_reports_the_state(terminal, submit_jobs, verdict):
         if method == "post" and match[1] in compared:
             ids = submit_jobs()
 
-    assert compared >= {"", "why", "stream", "dependencies", "cancel", "retry", "bury", "priority", "signals"}
+    assert compared >= {"", "why", "stream", "dependencies", "cancel", "retry", "hold", "unhold", "priority", "signals"}
 
 
 def test_every_job_command_reports_the_state(terminal, submit_jobs, verdict):
@@ -129,6 +129,15 @@ def test_every_job_command_reports_the_state(terminal, submit_jobs, verdict):
     compared |= {name for name in selecting_commands(terminal, "Change jobs") if check(name, *map(str, submit_jobs()))}
 
     assert compared >= {"wait", "watch", "list", "show", "why", "results", "failures", "retry", "hold", "cancel", "edit"}
+
+
+def test_pipes_name_jobs_by_their_states(terminal, submit_jobs):
+    ids = [str(job) for job in submit_jobs()]
+    states = [job["state"] for job in terminal.api.get("/v1/jobs", ids=",".join(ids), fields="id,state")["jobs"]]
+
+    assert [line.split("\t")[1] for line in terminal.run("list", *ids).splitlines()] == states
+    assert re.findall(r"^state\t(\w+)", terminal.run("show", *ids), re.MULTILINE) == states
+    assert dict(re.findall(r"^(\d+) (\w+):", terminal.run("why", *ids), re.MULTILINE)) == dict(zip(ids, states, strict=True))
 
 
 def test_human_output_in_a_pipe_has_the_words_of_a_terminal(terminal, submit_jobs, verdict):

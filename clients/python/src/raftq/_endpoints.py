@@ -127,7 +127,7 @@ def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
 
 
 def settled(job_ids: Iterable[int], fields: Iterable[str], seconds: float) -> Request[Fields]:
-    """Waits until any of the jobs has finished, is buried or is missing, and lists those in `jobs`, or else some in `stuck`."""
+    """Waits until any of the jobs has settled or is missing, and lists those in `jobs`, or else some in `stuck`."""
     # Unescaped commas keep the request line short.
     query = f"ids={','.join(map(str, job_ids))}&status=success,error,canceled,buried&archived=true&fields={','.join(fields)}"
     return get(f"/v1/jobs?{query}&wait_ms={int(seconds * 1000)}", identity, wait=seconds)
@@ -151,7 +151,7 @@ def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int
 
 
 def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fields]:
-    """Applies `cancel`, `kick`, `bury`, `priority` or `archive` to a job."""
+    """Applies `cancel`, `retry`, `hold`, `unhold`, `priority` or `archive` to a job."""
     return write("POST", f"/v1/jobs/{job_id}/{name}", fields, _changed)
 
 
@@ -173,9 +173,7 @@ def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Map
 
 
 def retry(job_id: int, from_step: str | None) -> Request[Fields]:
-    if from_step is None:
-        return job_action(job_id, "kick", {})
-    return job_action(job_id, "retry", {"from_step": from_step})
+    return job_action(job_id, "retry", {} if from_step is None else {"from_step": from_step})
 
 
 def replay(
@@ -222,12 +220,12 @@ def bulk(action: str, select: Mapping[str, Any], after: str | None, totals: Bulk
     return _in_run(request) if select.get("group") else request
 
 
-def kick_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
-    """Builds requests that each kick up to 1,000 jobs in one step, and return the errors."""
+def retry_all(ids: Iterable[int]) -> list[Request[list[ApiError]]]:
+    """Builds requests that each retry up to 1,000 jobs in one step, and return the errors."""
     # Ascending IDs put each job after its dependencies.
     ordered = sorted(set(ids))
     batches = [ordered[begin : begin + PAGE] for begin in range(0, len(ordered), PAGE)]
-    return [write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": batch}}, _errors) for batch in batches]
+    return [write("POST", "/v1/jobs/bulk", {"do": "retry", "select": {"ids": batch}}, _errors) for batch in batches]
 
 
 def _errors(response: Fields) -> list[ApiError]:
@@ -270,8 +268,9 @@ def why(job_id: int) -> Request[list[str]]:
 
 
 def _reasons(response: Fields) -> list[str]:
-    buried = [blocker["id"] for blocker in response.get("blocked_by") or [] if blocker["status"] == "buried"]
-    return [*response["why"], *(f"job {blocker} is buried; kick or cancel that one" for blocker in buried)]
+    advice = {"failed": "has failed; retry or cancel it", "on_hold": "is on hold; unhold or cancel it"}
+    blockers = [blocker for blocker in response.get("blocked_by") or [] if blocker.get("state") in advice]
+    return [*response["why"], *(f"job {blocker['id']} {advice[blocker['state']]}" for blocker in blockers)]
 
 
 def explain(job_id: int) -> Request[list[str]]:

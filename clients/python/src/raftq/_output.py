@@ -181,7 +181,7 @@ class OutputFollower:
 
     @property
     def is_over(self) -> bool:
-        """Whether the job has finished or is buried, and its latest attempt has been read."""
+        """Whether the job has finished, has failed or is on hold, and its latest attempt has been read."""
         leases = [lease for op in self._fields["ops"] for number, lease in _attempts(op) if number]
         return self._fields["status"] in SETTLED and max(leases, default=None) in (None, self._last)
 

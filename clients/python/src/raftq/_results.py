@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from .errors import JobFailed, NotFinal, NotFound, ResultDiscarded
+from .errors import STATES, JobFailed, NotFinal, NotFound, ResultDiscarded
 
 MARK = "$raftq"
 
@@ -19,6 +19,8 @@ class JobResult:
         self.id: int = record["id"]
         #: `None` if the job was deleted.
         self.status: str | None = record.get("status")
+        #: One of the eight states, such as `succeeded` or `failed`. `None` if the job was deleted.
+        self.state: str | None = record.get("state") or STATES.get(self.status or "", self.status)
         #: For a dependency: the job's name, and the group through which it is a dependency.
         self.name: str | None = record.get("name")
         self.group: str | None = record.get("group")
@@ -41,17 +43,18 @@ class JobResult:
             raise NotFound(f"cannot read the result of job {self.id}: it was deleted")
         if self.status in ("error", "canceled", "buried"):
             raise self._failure()
-        raise NotFinal(f"cannot read the result of job {self.id}: it is {self.status}")
+        raise NotFinal(f"cannot read the result of job {self.id}: it is {self.state}")
 
     def describe(self) -> str:
         return str(self._failure()) if self.summary is None else f"job {self.id} failed: {self.summary}"
 
     def _failure(self) -> JobFailed:
         attempt = {"fail_reason": self.reason, "error": self.error, "summary": self.summary, "ended_at": None}
-        return JobFailed(self.id, {"status": self.status, "fail_reason": self.reason, "ops": [{"history": [attempt]}]})
+        fields = {"status": self.status, "state": self.state, "fail_reason": self.reason, "ops": [{"history": [attempt]}]}
+        return JobFailed(self.id, fields)
 
     def __repr__(self) -> str:
-        return f"<result of job {self.id} {self.status or 'deleted'}>"
+        return f"<result of job {self.id} {self.state or 'deleted'}>"
 
 
 def typed(data: Any) -> dict[str, Any]:

@@ -40,7 +40,7 @@ LINKS = ("continued_as", "latest_continuation", "successor", "failure_owner")
 
 
 class SettledJob(Future[Fields]):
-    """Receives all fields of a job once it has finished or is buried."""
+    """Receives all fields of a job once it has finished, has failed or is on hold."""
 
     def __init__(self, job_id: int) -> None:
         super().__init__()

@@ -297,13 +297,13 @@ class Client(PicklableClient):
             total += count
         return total
 
-    async def kick_all(self, jobs: Iterable[Job | int]) -> None:
-        """Requeues several jobs, given as objects or IDs, and preserves their dependency order.
+    async def retry_all(self, jobs: Iterable[Job | int]) -> None:
+        """Retries several jobs, given as objects or IDs, and preserves their dependency order.
 
-        If any job is rejected, the first error is raised after the remaining jobs have been requeued.
+        If any job is rejected, the first error is raised after the remaining jobs have been retried.
         """
         ids = [job if isinstance(job, int) else job.id for job in jobs]
-        rejections = [error for call in endpoints.kick_all(ids) for error in await self.call(call)]
+        rejections = [error for call in endpoints.retry_all(ids) for error in await self.call(call)]
         if rejections:
             raise rejections[0]
 
@@ -361,7 +361,7 @@ class Client(PicklableClient):
         await self.call(endpoints.set_queue(queue, {"fair": fair}))
 
     async def queues(self) -> list[dict[str, Any]]:
-        """Lists the queues with their job counts by status."""
+        """Lists the queues with their job counts."""
         return await self.call(endpoints.queues())
 
     async def pause(self, queue: str, seconds: float | None = None) -> None:
@@ -482,7 +482,7 @@ class Job(JobFields):
     async def wait(self, timeout: float | None = None) -> Self:
         """Waits for the job to succeed. If it continues as a new job, this handle receives the fields of the last job.
 
-        Raises `JobFailed` if the job fails, is buried, is canceled or is stuck behind a buried job, and `TimeoutError`
+        Raises `JobFailed` if the job fails, is canceled or is on hold, or is stuck behind such a job, and `TimeoutError`
         after `timeout` seconds.
         """
         await self._client._wait_for_jobs([self], timeout)  # noqa: SLF001
@@ -498,21 +498,24 @@ class Job(JobFields):
         """Cancels the job. A running job requires `kill` or `after_op`. `force` also skips a workflow's compensation."""
         return await self._do("cancel", kill=kill, after_op=after_op, reason=reason, **({"force": True} if force else {}))
 
-    async def kick(self) -> Self:
-        """Requeues a buried, delayed, failed or canceled job."""
-        return await self._do("kick")
-
     async def retry(self, *, from_step: str | None = None) -> Self:
-        """Retries a failed or canceled job, or lifts its hold. A workflow repeats `from_step` and all later steps."""
+        """Runs a failed or canceled job again, or starts a retrying or scheduled job now. A job on hold raises `Conflict`.
+
+        A workflow repeats `from_step` and all later steps.
+        """
         return self._changed(await self._client.call(endpoints.retry(self.id, from_step)))
 
     async def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
         return Job(self._client, await self._client.call(endpoints.rerun(self.id)))
 
-    async def bury(self, reason: str | None = None) -> Self:
-        """Puts a waiting job on hold until it is kicked."""
-        return await self._do("bury", reason=reason)
+    async def hold(self, reason: str | None = None) -> Self:
+        """Keeps the job from starting until `unhold`."""
+        return await self._do("hold", reason=reason)
+
+    async def unhold(self) -> Self:
+        """Lifts the job's hold. A failed job raises `Conflict`."""
+        return await self._do("unhold")
 
     async def set_priority(self, priority: Priority) -> Self:
         """Changes the priority of the ops that have not started."""
@@ -579,7 +582,7 @@ class Job(JobFields):
                 return bytes(data)
 
     async def follow(self, name: str = "stdout", *, partial: bool = False) -> AsyncIterator[str]:
-        """Like `output`, but yields the lines of one stream as they are written, until the job finishes or is buried."""
+        """Like `output`, but yields the lines of one stream as they are written, until the job finishes, fails or is on hold."""
         follower = OutputFollower(self.id, name, (await self.refresh()).fields, partial=partial)
         while not follower.is_over:
             chunk = await self._fetch_chunk(follower)

@@ -234,13 +234,25 @@ class Internal(ApiError):
 OUTAGE_ERRORS = (Unreachable, NoLeader, NotLeader, Busy, Timeout)
 
 
+#: The usual state for each status whose name differs.
+STATES = {
+    **dict.fromkeys(("queued", "blocked"), "waiting"),
+    **dict.fromkeys(("reserved", "canceling"), "running"),
+    **dict.fromkeys(("error", "buried"), "failed"),
+    "delayed": "scheduled",
+    "success": "succeeded",
+}
+
+
 class JobFailed(Error):
-    """The awaited job failed, was buried or was canceled, or it stays `blocked` because a job that it needs is buried."""
+    """The awaited job failed, was canceled or is on hold, or it needs a job that has failed or is on hold."""
 
     def __init__(self, job_id: int, fields: Mapping[str, Any]) -> None:
         self.job_id = job_id
         self.fields = fields
         self.status: str = fields["status"]
+        #: `failed`, `canceled` or `on_hold`, or `waiting` if the job needs such a job.
+        self.state: str = fields.get("state") or STATES.get(self.status, self.status)
         self.reason: str | None = fields.get("fail_reason")
 
         last = _last_attempt(fields)
@@ -259,8 +271,7 @@ class JobFailed(Error):
         if "stuck" in self.fields:
             return str(self.fields["stuck"])
 
-        is_held = self.status == "buried" and self.fields.get("suspended") in ("on_hold", "unschedulable")
-        outcome = "is on hold" if is_held else "was canceled" if self.status == "canceled" else "failed"
+        outcome = {"on_hold": "is on hold", "canceled": "was canceled"}.get(self.state, "failed")
         text = f"job {self.job_id} {outcome}"
         if self.reason:
             text += f": {self.reason}"

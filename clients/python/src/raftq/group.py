@@ -17,7 +17,7 @@ from ._transport.clock import now
 from ._wire.request import Request
 from .errors import GroupFailed, NotFetched, NotFound
 from .job import JobFields, JobWaiter
-from .spec import INDEX_KEY, Depends, Final, Spec
+from .spec import INDEX_KEY, Depends, Final, Outcome, Spec
 
 if TYPE_CHECKING:
     from typing_extensions import Self, TypeVar
@@ -56,7 +56,7 @@ class GroupFields:
 
     @property
     def counts(self) -> Counts:
-        """The number of members by status."""
+        """The number of members by state."""
         if not self._has_fields():
             raise NotFetched(f"cannot read the counts of group {self.name} before it is fetched: call `await group.refresh()`")
         counts: Counts = self.fields["counts"]
@@ -68,7 +68,7 @@ class GroupFields:
         self._has_fields()
         return self.fields.get("outcome")
 
-    def dependency(self, *outcomes: Final | Literal["any"]) -> Depends:
+    def dependency(self, *outcomes: Outcome | Literal["any"]) -> Depends:
         """Returns an entry for `depends` that accepts these outcomes. Only a member of the group can omit them."""
         statuses = ["success", "error", "canceled"] if "any" in outcomes else list(outcomes)
         return [f"group:{self._covered}", statuses] if statuses else [f"group:{self.name}", None]

@@ -12,7 +12,7 @@ from . import _endpoints as endpoints
 from . import _results
 from ._transport.clock import now
 from ._wire.request import Request
-from .errors import JobFailed, NotFetched
+from .errors import STATES, JobFailed, NotFetched
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -20,20 +20,22 @@ if TYPE_CHECKING:
 log = logging.getLogger("raftq")
 
 ENDED = frozenset({"success", "error", "canceled"})
-# A buried job has not finished, but its status doesn't change until a user kicks it.
+# A job with the status `buried` has failed or is on hold, and doesn't change until a user acts.
 SETTLED = ENDED | {"buried"}
-#: The state for each status that has only one, and whose name differs.
-STATES = {
-    **dict.fromkeys(("queued", "blocked"), "waiting"),
-    **dict.fromkeys(("reserved", "canceling"), "running"),
-    "success": "succeeded",
-    "error": "failed",
-}
 
 
 def continuation_of(fields: Mapping[str, Any]) -> int | None:
     """Returns the latest known job of a workflow that has continued."""
     return fields.get("latest_continuation") or fields.get("continued_as")
+
+
+def renamed(name: str, replacement: str) -> property:
+    """Returns a property that rejects the former name of a method."""
+
+    def reject(_: object) -> None:
+        raise AttributeError(f"`{name}` no longer exists; use {replacement}")
+
+    return property(reject)
 
 
 class JobFields:
@@ -54,6 +56,10 @@ class JobFields:
         self.limit_differences: list[dict[str, Any]] = []
         #: The job's fields; see docs/reference/job-fields.md.
         self.fields: dict[str, Any] = fields or {}
+
+    if not TYPE_CHECKING:
+        kick = renamed("kick", "`retry` or `unhold`")
+        bury = renamed("bury", "`hold`")
 
     def with_submission(self, submitted: endpoints.Submitted) -> Self:
         """Records the result of the job's submission."""
@@ -115,7 +121,7 @@ class JobFields:
 
     @property
     def suspended(self) -> str | None:
-        """Why a buried job doesn't run: `failed`, `on_hold` or `unschedulable`. `None` for all other jobs."""
+        """Why the job needs a user's action: `failed`, `on_hold` or `unschedulable`. `None` for all other jobs."""
         if self._field("status") != "buried":
             return None
         reason: str | None = self._field("suspended")

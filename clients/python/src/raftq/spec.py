@@ -12,9 +12,11 @@ from ._codec.plain import json_copy
 
 Priority = Union[int, Literal["very-high", "high", "normal", "low", "very-low"]]
 Final = Literal["success", "error", "canceled"]
-#: `[job, [statuses]]`, where `job` is an ID, `-1` for the previous job in the request, `"@name"` or `"group:name"`. A list is
+#: An outcome that a dependency accepts. The statuses `success` and `error` mean `succeeded` and `failed`.
+Outcome = Literal["succeeded", "failed", "canceled", "success", "error"]
+#: `[job, [outcomes]]`, where `job` is an ID, `-1` for the previous job in the request, `"@name"` or `"group:name"`. A list is
 #: also accepted, but its elements can't be type-checked.
-Depends = Union[tuple[Union[int, str], list[Final]], list[Any]]
+Depends = Union[tuple[Union[int, str], Sequence[Outcome]], list[Any]]
 #: What a submission does if another job has its `unique` key.
 OnConflict = Literal["keep", "retry_failed", "skip_succeeded", "add_if_failed", "replace"]
 
@@ -200,7 +202,7 @@ def _with_outcomes(dependency: Any, groups: Sequence[str]) -> Any:
 
     group = dependency[0].removeprefix("group:")
     if group not in groups:
-        raise ValueError(f'cannot depend on group {group} without an outcome: use dependency("success") or dependency("any")')
+        raise ValueError(f'cannot depend on group {group} without an outcome: use dependency("succeeded") or dependency("any")')
     return [dependency[0], []]
 
 

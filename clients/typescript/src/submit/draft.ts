@@ -129,7 +129,7 @@ function encodeDependency(
   if (isRecord(dependency) && "group" in dependency) {
     const { group, statuses } = dependency;
     if (statuses === undefined && !ownGroups?.includes(group))
-      throw invalid("dependsOn", `expected the outcomes of group ${group}, as in statuses: ["success"] or "any"`);
+      throw invalid("dependsOn", `expected the outcomes of group ${group}, as in statuses: ["succeeded"] or "any"`);
     return [`group:${group}`, encodeStatuses(statuses ?? [])];
   }
   if (isRecord(dependency) && "job" in dependency)

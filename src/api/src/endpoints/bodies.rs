@@ -97,7 +97,7 @@ pub struct JobListResponse<J = JobRecord> {
     pub jobs: Vec<J>,
     /// The `after` parameter for the next page, or null on the last page.
     pub next: Option<String>,
-    /// If a request waits for its `ids` to finish or be buried, and none has: those that cannot run without a user's
+    /// If a request waits for its `ids` to finish, fail or be put on hold, and none has: those that cannot run without a user's
     /// action. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stuck: Vec<StuckJob>,

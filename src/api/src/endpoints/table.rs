@@ -129,13 +129,14 @@ endpoints! {
         CancelJob(JobId) = Post "/jobs/{id}/cancel", ChangeJobs,
             optional_body: api::CancelRequest => api::JobAnswer;
 
-        /// Retries a job that has failed or was canceled.
+        /// Runs a job again under the same ID.
         ///
-        /// This route also lifts a hold and ends a delay, as `kick` does.
+        /// This applies to a job that has failed, was canceled, is retrying or is scheduled. A job on hold is rejected,
+        /// unless the request has `from_step`.
         RetryJob(JobId) = Post "/jobs/{id}/retry", ChangeJobs, optional_body: api::RetryRequest
             => api::JobAnswer;
 
-        /// Requeues a job that has failed, is on hold, is delayed or was canceled.
+        /// Deprecated: use `retry` or `unhold`.
         KickJob(JobId) = Post "/jobs/{id}/kick", ChangeJobs, optional_body: api::Nothing
             => api::JobAnswer;
 
@@ -151,7 +152,17 @@ endpoints! {
             => api::JobAnswer;
 
         /// Puts a job on hold.
-        BuryJob(JobId) = Post "/jobs/{id}/bury", ChangeJobs, optional_body: api::BuryRequest
+        HoldJob(JobId) = Post "/jobs/{id}/hold", ChangeJobs, optional_body: api::HoldRequest
+            => api::JobAnswer;
+
+        /// Lifts the hold on a job.
+        ///
+        /// A job that has failed is rejected.
+        UnholdJob(JobId) = Post "/jobs/{id}/unhold", ChangeJobs, optional_body: api::Nothing
+            => api::JobAnswer;
+
+        /// Deprecated: use `hold`.
+        BuryJob(JobId) = Post "/jobs/{id}/bury", ChangeJobs, optional_body: api::HoldRequest
             => api::JobAnswer;
 
         /// Archives finished jobs by age.

@@ -34,7 +34,7 @@ use self::{
     field_types::{TypedField, parse_number},
     grammar::{Literal, Operator, ParsedExpression},
 };
-use crate::{Field, near};
+use crate::{Field, JobState, messages::job_actions::parse_status, near};
 
 /// A parsed expression.
 #[derive(Clone, Debug)]
@@ -138,6 +138,8 @@ fn compile(
             compile(*term, times, regex_bytes, fields).map(|term| Expression::Not(Box::new(term)))
         }
         ParsedExpression::Compare(name, operator, literals) => {
+            let name =
+                if name == Field::Status.name() && are_states(&literals) { Field::State.name().into() } else { name };
             let mut path: Vec<String> = name.split('.').map(str::to_owned).collect();
             if OP_SHORTHANDS.contains(&&*path[0]) {
                 path.insert(0, Field::Ops.name().to_owned());
@@ -157,6 +159,12 @@ fn compile(
             Ok(Expression::Compare(Comparison { path, test }))
         }
     }
+}
+
+/// Returns whether a comparison with `status` means states. Otherwise, `status = failed` would match jobs on hold.
+fn are_states(literals: &[Literal]) -> bool {
+    let mut words = literals.iter().map(Literal::text);
+    words.clone().all(|word| JobState::parse(word).is_some()) && words.any(|word| parse_status(word).is_none())
 }
 
 fn field_names() -> Vec<&'static str> {
@@ -209,7 +217,7 @@ fn build_predicate(
     literals: &[Literal],
     regex_bytes: usize,
 ) -> Result<Predicate, String> {
-    // `status = failed` is one of two statuses.
+    // In `ops.status = failed`, the word stands for several statuses.
     if let Some(statuses) = literals.iter().map(|literal| named.statuses(literal)).collect::<Option<Vec<_>>>() {
         let statuses = statuses.concat();
         match operator {
@@ -448,17 +456,17 @@ mod tests {
     }
 
     #[test]
-    fn filter_accepts_common_status_aliases() {
-        let fits = |text: &str, status: &str| {
-            Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&json!({ "status": status }))
+    fn status_compared_with_states_means_the_state() {
+        let fits = |text: &str, status: &str, state: &str| {
+            let job = json!({ "status": status, "state": state });
+            Filter::parse(text).unwrap_or_else(|error| panic!("{text}: {error}")).fits(&job)
         };
-        assert!(fits("status = failed", "buried"));
-        assert!(fits("status = failed", "error"));
-        assert!(!fits("status = failed", "success"));
-        assert!(fits("status != failed", "queued"));
-        assert!(!fits("status != failed", "error"));
-        assert!(fits("status in (waiting, success)", "blocked"));
-        assert!(fits("status = cancelled", "canceled"));
+        assert!(fits("status = failed", "buried", "failed"));
+        assert!(!fits("status = failed", "buried", "on_hold"));
+        assert!(fits("status in (on_hold, canceled)", "buried", "on_hold"));
+        assert!(!fits("status = running", "reserved", "running"));
+        assert!(fits("status in (waiting, success)", "blocked", "waiting"));
+        assert!(fits("status = cancelled", "canceled", "canceled"));
     }
 
     #[test]

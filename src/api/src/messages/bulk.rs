@@ -6,7 +6,7 @@ use raftq_types::{applied, command::Command, ids::JobId, limits, refusal::Refusa
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
 
-use super::job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest};
+use super::job_actions::{CancelRequest, HoldRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest};
 #[cfg(test)]
 use crate::openapi::{schema, untyped};
 use crate::{Patch, error::ErrorBody, json::decode::decode};
@@ -57,7 +57,7 @@ pub fn decode_bulk(body: &[u8]) -> Result<BulkRequest, Refusal> {
     Ok(request)
 }
 
-/// `"kick"`, or `{"verb": "cancel", "kill": true}` with the fields of the verb's own request.
+/// `"retry"`, or `{"verb": "cancel", "kill": true}` with the fields of the verb's own request.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(
     untagged,
@@ -181,15 +181,14 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
             let request: CancelRequest = decode(fields)?;
             Command::Cancel { ids, how: request.how()?, reason: request.reason }
         }
-        "bury" | "hold" => Command::Bury { ids, reason: decode::<BuryRequest>(fields)?.reason },
+        "bury" | "hold" => Command::Bury { ids, reason: decode::<HoldRequest>(fields)?.reason },
         "priority" => Command::Priority { ids, priority: decode::<PriorityRequest>(fields)?.priority.into() },
         "kick" | "retry" | "unhold" => decode::<Nothing>(fields).map(|_| Command::Kick { ids })?,
         "archive" => decode::<Nothing>(fields).map(|_| Command::Archive { ids })?,
         "delete" => decode::<Nothing>(fields).map(|_| Command::Delete { ids })?,
         other => {
             let message = format!(
-                "invalid action '{other}': expected one of cancel, retry, hold, unhold, kick, bury, priority, edit, \
-                 archive, delete"
+                "invalid action '{other}': expected one of cancel, retry, hold, unhold, priority, edit, archive, delete"
             );
             return Err(Refusal::invalid("verb", message));
         }

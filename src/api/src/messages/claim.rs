@@ -45,7 +45,7 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(max = 1_000)))]
     pub ids: Option<Vec<JobId>>,
-    /// With `ids`: takes delayed and buried jobs as well, and those of paused queues.
+    /// With `ids`: takes scheduled, retrying, failed and held jobs as well, and those of paused queues.
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     pub any_state: bool,
     /// Claims only jobs whose next op has one of these kinds. By default, commands are granted too, so list your kinds

@@ -81,7 +81,7 @@ pub struct PriorityRequest {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Bury"))]
-pub struct BuryRequest {
+pub struct HoldRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub reason: Option<Box<str>>,
@@ -138,16 +138,17 @@ pub struct JobBrief {
     pub state: Option<MaybeKnown<JobState>>,
 }
 
+impl JobAnswer {
+    /// Creates a response without the fields that only some actions have.
+    pub fn new(job: JobBrief, changed: bool) -> Self {
+        Self { job, changed, dependents: Vec::new(), state: None, stream_after: None, latest_continuation: None }
+    }
+}
+
 impl From<applied::JobBrief> for JobAnswer {
     fn from(brief: applied::JobBrief) -> Self {
-        Self {
-            job: JobBrief { id: brief.id, status: StatusName(brief.status), version: brief.version, state: None },
-            changed: brief.changed,
-            dependents: Vec::new(),
-            state: None,
-            stream_after: None,
-            latest_continuation: None,
-        }
+        let job = JobBrief { id: brief.id, status: StatusName(brief.status), version: brief.version, state: None };
+        Self::new(job, brief.changed)
     }
 }
 

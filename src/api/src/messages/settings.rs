@@ -43,7 +43,7 @@ pub struct PolicyRequest {
     /// How long a leader can be unreachable before the next leader reruns the pool's jobs.
     #[cfg_attr(test, schemars(range(min = limits::POOL_TIMEOUT_MS_MIN, max = limits::POOL_TIMEOUT_MS_MAX)))]
     pub pool_timeout_ms: Option<u64>,
-    /// Whether jobs that fit no known worker are buried.
+    /// Whether jobs that fit no known worker are put on hold.
     pub bury_impossible: Option<bool>,
     /// A shell command to run when a job fails permanently or a schedule's occurrence submits no job. Null means none.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]

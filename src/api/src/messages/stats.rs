@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Stats"))]
 pub struct StatsResponse {
-    /// The number of buried jobs that did not fail, because they are on hold or unschedulable.
+    /// The number of jobs on hold, including those that fit no worker.
     #[cfg_attr(test, schemars(transform = schema::optional))]
     pub aside: u64,
     /// The number of finished jobs that are not archived.

@@ -107,7 +107,7 @@ pub struct ChildSummary {
     /// Absent if `status` is null.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<MaybeKnown<JobState>>,
-    /// Why the status is `buried`.
+    /// Why the job does not run until someone acts.
     pub suspended: Option<Suspension>,
     /// The time from the job's first start until its outcome.
     pub run_ms: Option<u64>,

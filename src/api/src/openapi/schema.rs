@@ -80,8 +80,7 @@ named_schemas! {
     };
     /// Live jobs by status.
     Counts = { "type": "object", "additionalProperties": { "type": "integer" } };
-    /// The action. With a selection, `retry` never lifts a hold, and `unhold` lifts only holds. `hold` is the same as
-    /// `bury`.
+    /// The action. `retry` never lifts a hold, and `unhold` lifts only holds. `kick` and `bury` are deprecated.
     BulkVerb = {
         "type": "string",
         "enum": ["cancel", "kick", "bury", "priority", "archive", "delete", "retry", "hold", "unhold", "edit"],

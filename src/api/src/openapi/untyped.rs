@@ -174,7 +174,7 @@ pub struct ActionFields {
     kill: Option<bool>,
     /// For cancel.
     after_op: Option<bool>,
-    /// For cancel, hold and bury.
+    /// For cancel and hold.
     reason: Option<Text>,
     /// For priority.
     priority: Option<Priority>,

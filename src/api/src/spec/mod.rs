@@ -380,7 +380,7 @@ schema::implement!(Body as "Body", |generator| serde_json::json!({
     "oneOf": [{ "type": "string" }, generator.subschema_for::<Base64>()],
 }));
 
-/// `[job, [statuses]]`.
+/// `[job, [outcomes]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Depends {
     pub on: JobRef,
@@ -389,9 +389,10 @@ pub struct Depends {
 
 #[cfg(test)]
 schema::implement!(Depends as "Depends", |_| serde_json::json!({
-    "description": "A job or a group, and the accepted final statuses. For a job, the default is success and \
-        error. For a group, the default is any outcome. A group ends as error if a member failed, \
-        else as canceled if a member was canceled, else as success.",
+    "description": "A job or a group, and the accepted outcomes. For a job, the default is succeeded and \
+        failed. For a group, the default is any outcome. A group ends as failed if a member failed, \
+        else as canceled if a member was canceled, else as succeeded. The statuses success and error mean the \
+        same as succeeded and failed, and responses use them.",
     "type": "array",
     "minItems": 1,
     "maxItems": 2,
@@ -401,7 +402,7 @@ schema::implement!(Depends as "Depends", |_| serde_json::json!({
                 whose `as` is this name, or \"group:name\" for the group's previously submitted jobs.",
             "oneOf": [{ "type": "integer", "format": "int64" }, { "type": "string", "pattern": "^(@|group:)." }],
         },
-        { "type": "array", "items": { "enum": ["success", "error", "canceled"] } },
+        { "type": "array", "items": { "enum": ["succeeded", "failed", "canceled", "success", "error"] } },
     ],
 }));
 
@@ -481,16 +482,16 @@ impl<'de> de::Visitor<'de> for DependsVisitor {
     type Value = Depends;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("[job, [statuses]]")
+        f.write_str("[job, [outcomes]]")
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut pair: A) -> Result<Depends, A::Error> {
         let Some(DependencyTarget(on)) = pair.next_element()? else {
-            return Err(de::Error::custom("expected [job, [statuses]]"));
+            return Err(de::Error::custom("expected [job, [outcomes]]"));
         };
         let accept = pair.next_element::<Vec<Box<str>>>()?.unwrap_or_default();
         if pair.next_element::<de::IgnoredAny>()?.is_some() {
-            return Err(de::Error::custom("expected [job, [statuses]] with no further elements"));
+            return Err(de::Error::custom("expected [job, [outcomes]] with no further elements"));
         }
         Ok(Depends { on, accept: parse_accepted_statuses(&accept).map_err(de::Error::custom)? })
     }
@@ -499,11 +500,11 @@ impl<'de> de::Visitor<'de> for DependsVisitor {
 fn parse_accepted_statuses(names: &[Box<str>]) -> Result<FinalStatuses, String> {
     let mut accept = FinalStatuses::default();
     for name in names {
-        match Status::ALL.into_iter().find(|status| status.name() == &**name) {
+        match Status::parse_outcome(name) {
             Some(Status::Success) => accept.success = true,
             Some(Status::Error) => accept.error = true,
             Some(Status::Canceled) => accept.canceled = true,
-            _ => return Err(format!("invalid final status '{name}': expected success, error or canceled")),
+            _ => return Err(format!("invalid outcome '{name}': expected succeeded, failed or canceled")),
         }
     }
     Ok(accept)

@@ -11,6 +11,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
+    output::vocabulary::state_name,
     parse::{input, units},
     requests::decoded::Decoded,
 };
@@ -114,7 +115,9 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
         context.output.line(&message)?;
     } else {
         let unchanged = if response.changed { "" } else { " (unchanged)" };
-        context.output.rows(&[], &[vec![id.to_string(), format!("{}{unchanged}", status.name())]])?;
+        let state = response.state.as_ref().or(response.job.state.as_ref()).and_then(MaybeKnown::known);
+        let state = state_name(state);
+        context.output.rows(&[], &[vec![id.to_string(), format!("{state}{unchanged}")]])?;
     }
 
     warn_if_stopped(context, id, response.state.as_ref());

@@ -177,7 +177,7 @@ async fn warn_of_failed_workflows(
     match operation {
         Operation::Cancel(request) if !request.force => failed_workflows::warn_before_cancel(context, selection).await,
         // The retry of a single job has its own warning.
-        Operation::Retry | Operation::Kick if selection.is_by_property() || selection.ids().len() > 1 => {
+        Operation::Retry if selection.is_by_property() || selection.ids().len() > 1 => {
             failed_workflows::warn_of_stored_failures(context, selection).await
         }
         _ => Ok(()),
@@ -301,9 +301,6 @@ impl BatchOutcome {
 async fn apply_in_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> CliResult {
     let mut outcome = BatchOutcome::default();
     let stopped_by = call_in_chunks(context, ids, action, &mut outcome).await.err();
-    if matches!(action.operation, Operation::Unhold) {
-        outcome.results.values_mut().for_each(report::reject_unhold_of_failed_job);
-    }
 
     let jobs = outcome.results.values().filter_map(|result| result.job.as_ref());
     let statuses: Vec<(u64, JobStatus)> = jobs.map(|job| (job.id.0, job.status.into())).collect();

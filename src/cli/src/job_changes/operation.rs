@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, BuryRequest, CancelRequest, JobId, JobRecord, JobStatus, RetryRequest,
-    endpoints::{ArchiveJob, BuryJob, CancelJob, DeleteJob, EditJob, EditRequest, KickJob, RetryJob},
+    BulkDo, BulkRequest, CancelRequest, HoldRequest, JobId, JobRecord, JobStatus, RetryRequest,
+    endpoints::{ArchiveJob, CancelJob, DeleteJob, EditJob, EditRequest, RetryJob},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -16,14 +16,13 @@ use crate::{context::CliContext, error::CliError, requests::job_json::JobJson};
 #[serde(tag = "verb", rename_all = "lowercase")]
 pub enum Operation {
     Archive,
-    Bury(BuryRequest),
     Cancel(CancelRequest),
     Delete,
     Edit(EditRequest),
     /// A separate edit for each job, which the bulk route cannot express.
     #[serde(skip)]
     EditEach(BTreeMap<JobId, EditRequest>),
-    Kick,
+    Hold(HoldRequest),
     Retry,
     #[serde(rename = "retry")]
     RetryFrom(RetryRequest),
@@ -46,9 +45,9 @@ pub struct OperationResult {
 }
 
 impl Operation {
-    /// Returns whether only the bulk route has this operation.
+    /// Returns whether the operation needs the bulk route, because nodes of 0.15.0 have no other route for it.
     pub fn is_bulk_only(&self) -> bool {
-        matches!(self, Self::Retry | Self::Unhold)
+        matches!(self, Self::Hold(_) | Self::Unhold)
     }
 
     /// Returns the request that applies the operation to the jobs that `select` describes.
@@ -65,14 +64,13 @@ impl Operation {
     pub async fn send(&self, context: &CliContext, id: JobId) -> Result<OperationResult, CliError> {
         let call = match self {
             Self::Archive => context.request(ArchiveJob(id)).into_call(),
-            Self::Bury(request) => context.request(BuryJob(id)).body(request).into_call(),
             Self::Cancel(request) => context.request(CancelJob(id)).body(request).into_call(),
             Self::Delete => context.request(DeleteJob(id)).into_call(),
             Self::Edit(request) => context.request(EditJob(id)).body(request).into_call(),
             Self::EditEach(requests) => context.request(EditJob(id)).body(&requests[&id]).into_call(),
-            Self::Kick => context.request(KickJob(id)).into_call(),
+            Self::Retry => context.request(RetryJob(id)).into_call(),
             Self::RetryFrom(request) => context.request(RetryJob(id)).body(request).into_call(),
-            Self::Retry | Self::Unhold => unreachable!("only the bulk route has this operation"),
+            Self::Hold(_) | Self::Unhold => unreachable!("this operation needs the bulk route"),
         };
         context.send_json(call?).await
     }
@@ -95,7 +93,7 @@ mod tests {
         let cancel = CancelRequest { kill: true, ..CancelRequest::default() };
         for (operation, expected) in [
             (Operation::Unhold, json!({ "verb": "unhold" })),
-            (Operation::Bury(BuryRequest::default()), json!({ "verb": "bury" })),
+            (Operation::Hold(HoldRequest::default()), json!({ "verb": "hold" })),
             (Operation::Cancel(cancel), json!({ "verb": "cancel", "kill": true, "after_op": false })),
         ] {
             assert_eq!(json!(operation.bulk_request(Map::new()))["do"], expected);

@@ -1,15 +1,12 @@
-//! Prints the results of an action. A pipe gets API values, and a terminal gets the terms for people.
+//! Prints the results of an action.
 
 use std::collections::{BTreeSet, HashMap};
 
 use raftq_api::{
-    BulkAnswer, BulkResult, ErrorBody, Field, JobId, JobRecord, JobState, JobStatus,
+    BulkAnswer, Field, JobId, JobRecord, JobState, JobStatus,
     endpoints::{JobListQuery, SkippedJobs},
 };
-use raftq_types::{
-    error_code::ErrorCode,
-    job::{LeasePhase, Status},
-};
+use raftq_types::job::LeasePhase;
 
 use serde_json::{Map, Value, json};
 
@@ -20,12 +17,12 @@ use super::{
 use crate::{
     context::CliContext,
     error::CliError,
-    output::{format::pluralize, summary::bulk_summary, vocabulary::state_label},
+    output::{format::pluralize, summary::bulk_summary},
     parse::{selector::SelectorArgs, units::IdRange},
-    requests::{job_json::JobJson, pagination::PAGE_MAX, resolve_selector, skipped_jobs, states},
+    requests::{job_json::JobJson, pagination::PAGE_MAX, resolve_selector, skipped_jobs},
 };
 
-/// Prints the new status of one job, and returns its result for `--json`.
+/// Prints the new state of one job, and returns its result for `--json`.
 pub fn report_result(
     context: &CliContext,
     id: u64,
@@ -35,21 +32,17 @@ pub fn report_result(
     let changed = response.changed.unwrap_or(true);
     note_unexpected_effects(context, id, action, response);
 
-    let (status, state) = match (&action.operation, response.status()) {
+    let (name, label) = match (&action.operation, response.job.as_ref().and_then(JobJson::state)) {
         (Operation::Delete, _) => ("deleted", "deleted"),
+        // The node omits the state of a job that has changed again.
         (_, None) => ("changed", "changed"),
-        (Operation::Cancel(_), Some(status)) if is_running_workflow(&action.operation, response) => {
-            (status.name(), "being canceled")
-        }
-        (operation, Some(status)) => {
-            (status.name(), state_after(operation, status, response.details.as_ref().and_then(states::of_job)))
-        }
+        (operation, Some(state)) => (state.name(), describe_stopping(operation, response).unwrap_or(state.label())),
     };
     let unchanged = if changed { "" } else { " (unchanged)" };
     if context.output.is_terminal() {
-        context.output.line(&format!("job {id}: {state}{unchanged}"))?;
+        context.output.line(&format!("job {id}: {label}{unchanged}"))?;
     } else if !context.output.is_json() {
-        context.output.rows(&[], &[vec![id.to_string(), format!("{status}{unchanged}")]])?;
+        context.output.rows(&[], &[vec![id.to_string(), format!("{name}{unchanged}")]])?;
     }
 
     let mut result = Map::new();
@@ -67,7 +60,7 @@ fn note_unexpected_effects(context: &CliContext, id: u64, action: &JobAction, re
             "the workflow of job {id} goes on as job {latest}; to stop it, run `raftq cancel {latest}`"
         ));
     }
-    if matches!(action.operation, Operation::Kick) && response.status() == Some(&JobStatus::Success) {
+    if matches!(action.operation, Operation::Retry) && response.status() == Some(&JobStatus::Success) {
         context.output.note(&format!("job {id} has succeeded; `raftq rerun {id}` runs it again as a new job"));
     }
     if matches!(action.operation, Operation::RetryFrom(_)) && response.changed == Some(false) {
@@ -142,7 +135,7 @@ fn is_compensating(operation: &Operation, status: Option<&JobStatus>) -> bool {
 /// not recall the job. Except for a workflow, only a recall lets a hold or a plain cancel succeed for a running job.
 fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'static str> {
     match (operation, status) {
-        (Operation::Bury(_), JobStatus::Running) => Some("put on hold"),
+        (Operation::Hold(_), JobStatus::Running) => Some("put on hold"),
         (Operation::Cancel(request), JobStatus::Running) if !request.after_op && !request.kill => {
             Some(JobState::Canceled.label())
         }
@@ -150,53 +143,33 @@ fn state_after_recall(operation: &Operation, status: &JobStatus) -> Option<&'sta
     }
 }
 
-/// Returns the term for a job's state after an action. `state` comes from [`read_details`].
-fn state_after<'a>(operation: &Operation, status: &'a JobStatus, state: Option<JobState>) -> &'a str {
-    match (status, state) {
-        _ if state_after_recall(operation, status).is_some() => "being recalled",
-        (JobStatus::Canceling, _) => status.name(),
-        (_, Some(state)) => state.label(),
-        (JobStatus::Buried, None) => "failed or on hold",
-        (_, None) => state_label(states::of_status(status)),
+/// Returns the term for a job that still runs, although the action stops it.
+fn describe_stopping(operation: &Operation, response: &OperationResult) -> Option<&'static str> {
+    let status = response.status()?;
+    if is_running_workflow(operation, response) || *status == JobStatus::Canceling {
+        return Some("being canceled");
     }
+    state_after_recall(operation, status).map(|_| "being recalled")
 }
 
-/// Reads what the response to an action lacks: the state that a terminal shows, and whether a canceled job that still
-/// runs is a workflow. Ignores errors, because the action has been applied.
+/// Reads what the response to a cancel lacks: whether a job that still runs is a workflow. Ignores errors, because the
+/// action has been applied.
 pub async fn read_details(
     context: &CliContext,
     action: &JobAction,
     jobs: &[(u64, JobStatus)],
 ) -> HashMap<u64, JobRecord> {
-    let is_stopping =
-        |status: &JobStatus| matches!(action.operation, Operation::Cancel(_)) && *status == JobStatus::Running;
-    let unclear = jobs
-        .iter()
-        .filter(|(_, status)| is_stopping(status) || (context.output.is_terminal() && states::is_ambiguous(status)));
-    let statuses: HashMap<u64, &JobStatus> = unclear.map(|(id, status)| (*id, status)).collect();
-    if statuses.is_empty() {
+    let is_cancel = matches!(action.operation, Operation::Cancel(_));
+    let stopping = jobs.iter().filter(|(_, status)| is_cancel && *status == JobStatus::Running);
+    let ids: Vec<IdRange> = stopping.map(|(id, _)| IdRange::single(*id)).collect();
+    if ids.is_empty() {
         return HashMap::new();
     }
 
-    let selection = SelectorArgs { ids: statuses.keys().copied().map(IdRange::single).collect(), ..Default::default() };
-    let fields = [Field::Id, Field::Status, Field::State, Field::StepCount, Field::LeasePhase];
-    let mut found = resolve_selector::read_jobs(context, &selection, &fields).await.unwrap_or_default();
-
-    // The state of a job that has changed again would contradict the response.
-    found.retain(|job| statuses.get(&job.id.0).is_some_and(|status| **status == job.status || is_stopping(status)));
+    let selection = SelectorArgs { ids, ..Default::default() };
+    let fields = [Field::Id, Field::Status, Field::StepCount, Field::LeasePhase];
+    let found = resolve_selector::read_jobs(context, &selection, &fields).await.unwrap_or_default();
     found.into_iter().map(|job| (job.id.0, job)).collect()
-}
-
-/// Turns the result of an unhold that left a failed job unchanged into an error with a hint. A job whose hold was
-/// already lifted is not an error, so that the command is safe to repeat.
-pub fn reject_unhold_of_failed_job(result: &mut BulkResult) {
-    let has_failed = result.job.as_ref().is_some_and(|job| matches!(job.status.0, Status::Buried | Status::Error));
-    if has_failed && result.changed == Some(false) {
-        let id = result.id;
-        let message = format!("cannot unhold the job: it is not on hold; if it has failed, use `raftq retry {}`", id.0);
-        let error = Some(ErrorBody::new(ErrorCode::Conflict.as_str(), message));
-        *result = BulkResult { id, ok: false, changed: None, job: None, error };
-    }
 }
 
 /// Prints what follows the results of individual jobs: the document for `--json`, and the canceled dependents.

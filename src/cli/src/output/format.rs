@@ -2,7 +2,7 @@
 //!
 //! All functions are pure, so that views can be compared with golden files.
 
-use raftq_api::{JobState, JobStatus};
+use raftq_api::JobState;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The rendering parameters of a view.
@@ -42,18 +42,6 @@ impl Style {
             Some(JobState::Retrying | JobState::OnHold) => Self::Held,
             Some(JobState::Canceled) => Self::Dim,
             Some(JobState::Waiting | JobState::Scheduled) | None => Self::Plain,
-        }
-    }
-
-    /// Returns the color of an API status in a pipe, for `--color always`.
-    pub fn for_status(status: &str) -> Self {
-        match JobStatus::from(status) {
-            JobStatus::Success => Self::Good,
-            JobStatus::Error | JobStatus::Buried => Self::Bad,
-            JobStatus::Running | JobStatus::Reserved | JobStatus::Canceling => Self::Busy,
-            JobStatus::Delayed | JobStatus::Blocked => Self::Held,
-            JobStatus::Canceled => Self::Dim,
-            _ => Self::Plain,
         }
     }
 

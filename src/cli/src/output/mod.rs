@@ -345,11 +345,13 @@ fn time_left(elapsed: Duration, done: u64, total: u64) -> Option<Duration> {
 /// The width of a view when there is no terminal.
 const FALLBACK_WIDTH: usize = 120;
 
-/// Colors the status column, for `--color always`.
+/// Colors the state column, for `--color always`.
 fn colorize_rows(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     let mut rows = rows.to_vec();
-    if let Some(column) = headings.iter().position(|heading| *heading == "status") {
-        rows.iter_mut().for_each(|row| row[column] = Style::for_status(&row[column]).paint(&row[column], true));
+    if let Some(column) = headings.iter().position(|heading| *heading == "state") {
+        for row in &mut rows {
+            row[column] = Style::for_state(raftq_api::JobState::parse(&row[column])).paint(&row[column], true);
+        }
     }
     rows
 }
@@ -401,9 +403,8 @@ pub fn format_cell(name: &str, value: &Value) -> String {
             items.iter().map(|item| format_cell("", item)).collect::<Vec<_>>().join(",")
         }
         Value::Array(blockers) if name == "blocked_by" => {
-            // Piped text keeps the released fields.
-            let released = blockers.iter().map(|blocker| json!({ "id": blocker["id"], "status": blocker["status"] }));
-            released.collect::<Value>().to_string()
+            let blockers = blockers.iter().map(|blocker| json!({ "id": blocker["id"], "state": blocker["state"] }));
+            blockers.collect::<Value>().to_string()
         }
         other => big_numbers::restore_numbers(other.to_string()),
     }

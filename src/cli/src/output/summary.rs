@@ -29,8 +29,8 @@ pub fn bulk_summary(verb: &str, counts: &BulkAnswer, is_dry_run: bool) -> String
 fn conjugate(verb: &str) -> (&'static str, &'static str) {
     match verb {
         "cancel" | "kill" => ("cancel", "Canceled"),
-        "retry" | "kick" => ("retry", "Retried"),
-        "hold" | "bury" => ("hold", "Held"),
+        "retry" => ("retry", "Retried"),
+        "hold" => ("hold", "Held"),
         "unhold" => ("unhold", "Lifted the hold on"),
         "delete" => ("delete", "Deleted"),
         "archive" => ("archive", "Archived"),
@@ -49,7 +49,7 @@ mod tests {
         let counts = |matched, changed, refused| BulkAnswer { matched, changed, refused, ..Default::default() };
 
         assert_eq!(bulk_summary("cancel", &counts(13, 12, 1), false), "Canceled 12 jobs (1 rejected).");
-        assert_eq!(bulk_summary("kick", &counts(1, 1, 0), false), "Retried 1 job.");
+        assert_eq!(bulk_summary("retry", &counts(1, 1, 0), false), "Retried 1 job.");
         assert_eq!(bulk_summary("delete", &counts(2, 0, 0), true), "Would delete 2 jobs.");
 
         let mut forecast = counts(3, 0, 0);

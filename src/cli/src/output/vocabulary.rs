@@ -1,6 +1,4 @@
-//! The terms that a terminal shows in place of API values.
-//!
-//! Piped output and `--json` keep the API values, because scripts match them.
+//! The terms for states and failures.
 
 use raftq_api::{JobState, JobStatus, QueueView};
 
@@ -9,6 +7,11 @@ use super::format::{Cell, Style};
 /// Returns the term for a state. `None` is a state that only a later release knows.
 pub fn state_label(state: Option<JobState>) -> &'static str {
     state.map_or("unknown", JobState::label)
+}
+
+/// Returns the word that a pipe gets for a state, such as `on_hold`.
+pub fn state_name(state: Option<JobState>) -> &'static str {
+    state.map_or("unknown", JobState::name)
 }
 
 pub fn state_cell(state: Option<JobState>) -> Cell {

@@ -70,18 +70,13 @@ pub fn of_job(job: &JobRecord) -> Option<JobState> {
     job.state.as_ref().and_then(MaybeKnown::known)
 }
 
-/// Returns the states that a job with this API status can be in, starting with the most common one.
-pub fn with_status(status: &JobStatus) -> impl Iterator<Item = JobState> {
-    let permits = move |state: &JobState| state.statuses().iter().any(|permitted| permitted.name() == status.name());
-    JobState::ALL.into_iter().filter(permits)
-}
-
-/// Returns the state for something that has only a status, such as an op or a group's outcome.
+/// Returns the most common state with this status, for something that has no state, such as a group's outcome.
 pub fn of_status(status: &JobStatus) -> Option<JobState> {
-    with_status(status).next()
+    JobState::ALL.into_iter().find(|state| state.statuses().iter().any(|permitted| permitted.name() == status.name()))
 }
 
-/// Returns whether the status alone does not determine a job's state.
-pub fn is_ambiguous(status: &JobStatus) -> bool {
-    with_status(status).count() > 1
+/// Returns the state of one of the job's ops. The current op has the state of its job.
+pub fn of_op(job: &JobRecord, index: usize) -> Option<JobState> {
+    let current = job.ops.iter().position(|op| !op.status.is_final());
+    if current == Some(index) { of_job(job) } else { of_status(&job.ops[index].status) }
 }

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftq_api::{Backoff, Body, Depends, JobStatus, explain_json};
-use raftq_types::rate::Rate;
+use raftq_api::{Backoff, Body, Depends, explain_json};
+use raftq_types::{job::Status, rate::Rate};
 use serde_json::{Number, json, value::RawValue};
 
 use crate::{
@@ -76,13 +76,13 @@ pub fn parse_assignment(text: &str) -> Result<(String, String), String> {
     Ok((name.into(), value.into()))
 }
 
-/// Turns `17:succeeded,failed` into the API's form `[17, ["success", "error"]]`, and likewise `group:night:any`. A job
+/// Turns `17:succeeded,failed` into the API's form `[17, ["succeeded", "failed"]]`, and likewise `group:night:any`. A job
 /// without statuses must succeed, and a group without statuses gets the empty list.
 pub fn parse_depends(text: &str) -> Result<Depends, String> {
     let (target, statuses) = match text.strip_prefix("group:") {
         // A group's name can contain colons, so the last part is a list of statuses only if it starts with a status.
         Some(rest) => {
-            let is_status = |word: &str| word == ANY_OUTCOME || parse_outcome(word).is_final();
+            let is_status = |word: &str| word == ANY_OUTCOME || Status::parse_outcome(word).is_some();
             let parts = rest.rsplit_once(':').filter(|(_, last)| last.split(',').next().is_some_and(is_status));
             let (name, statuses) = parts.unwrap_or((rest, ""));
             (json!(format!("group:{name}")), statuses)
@@ -96,17 +96,8 @@ pub fn parse_depends(text: &str) -> Result<Depends, String> {
     };
 
     let statuses = if statuses == ANY_OUTCOME { "succeeded,failed,canceled" } else { statuses };
-    let statuses: Vec<JobStatus> = statuses.split(',').filter(|status| !status.is_empty()).map(parse_outcome).collect();
+    let statuses: Vec<&str> = statuses.split(',').filter(|status| !status.is_empty()).collect();
     serde_json::from_value(json!([target, statuses])).map_err(|error| error.to_string())
-}
-
-/// Accepts the terms that a terminal shows, as well as the API's statuses.
-fn parse_outcome(word: &str) -> JobStatus {
-    match word {
-        "succeeded" => JobStatus::Success,
-        "failed" => JobStatus::Error,
-        word => word.into(),
-    }
 }
 
 pub fn parse_backoff(text: &str) -> Result<Backoff, String> {

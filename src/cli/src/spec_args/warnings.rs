@@ -111,7 +111,7 @@ fn dependency_job(depends: &Depends) -> Option<(u64, FinalStatuses)> {
 fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     let id = job.id();
     (job.status == JobStatus::Buried && accept.success)
-        .then(|| format!("the new job waits for job {id}, which has failed or is on hold: `raftq retry {id}` runs it"))
+        .then(|| format!("the new job waits for job {id}, which has failed or is on hold; `raftq retry {id}` or `raftq unhold {id}` runs it"))
 }
 
 #[cfg(test)]

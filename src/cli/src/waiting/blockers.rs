@@ -127,7 +127,9 @@ pub fn buried_causes(why: &WhyResponse) -> BTreeSet<u64> {
 }
 
 pub fn buried_blocker_message(id: u64, blocker: u64) -> String {
-    format!("job {id} waits for job {blocker}, which has failed or is on hold: `raftq retry {blocker}` runs it")
+    format!(
+        "job {id} waits for job {blocker}, which has failed or is on hold; `raftq retry {blocker}` or `raftq unhold {blocker}` runs it"
+    )
 }
 
 /// Returns the reason and the message for retrying jobs, whose failures a wait would otherwise report only at the end.

@@ -36,7 +36,7 @@ use self::{
 use crate::{
     context::{CliContext, UNREACHABLE_MAX},
     error::{CliError, CliResult, ExitKind},
-    output::{format::pluralize, job_text::SUBJECT_FIELDS},
+    output::{format::pluralize, job_text::SUBJECT_FIELDS, vocabulary::state_name},
     parse::selector::join_ids,
     requests::{decoded::Decoded, job_json::JobJson, pagination::PAGE_MAX},
 };
@@ -472,5 +472,6 @@ fn report(context: &CliContext, job: &JobJson) -> Result<(), CliError> {
         return Ok(context.output.line(&describe_outcome(job))?);
     }
     let code = job.exit_code().map_or_else(|| "-".to_owned(), |code| code.to_string());
-    Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status.to_string(), code]])?)
+    let state = state_name(job.state());
+    Ok(context.output.rows(&[], &[vec![job.id().to_string(), state.to_owned(), code]])?)
 }

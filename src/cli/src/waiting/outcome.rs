@@ -13,14 +13,14 @@ use crate::{
 
 /// Describes the job's outcome, including the cause if the command did not start.
 pub fn describe_outcome(job: &JobJson) -> String {
-    describe_with_status(job, if is_for_people() { vocabulary::state_label(job.state()) } else { job.status.name() })
+    describe_with_state(job, vocabulary::state_label(job.state()))
 }
 
 /// Says that a delayed job starts at `at`, and why it is retrying.
 pub fn describe_delay(job: &JobJson, at: u64) -> String {
     let id = job.id();
     let at = units::format_time(at);
-    match job.state().filter(|_| is_for_people()) {
+    match job.state() {
         Some(JobState::Scheduled) => format!("job {id} is scheduled for {at}"),
         Some(JobState::Retrying) => {
             let error = job.error_line.as_ref().map(|line| format!(": {line}")).unwrap_or_default();
@@ -34,12 +34,12 @@ fn subject(job: &JobJson) -> String {
     if is_for_people() { job_text::subject(job) } else { format!("job {}", job.id()) }
 }
 
-/// Logs keep the API's values, which scripts search for.
+/// Logs keep the short forms and the reasons' codes, which scripts search for.
 pub fn is_for_people() -> bool {
     crate::output::is_human_requested() || io::stdout().is_terminal() || io::stderr().is_terminal()
 }
 
-fn describe_with_status(job: &JobJson, status: &str) -> String {
+fn describe_with_state(job: &JobJson, state: &str) -> String {
     let id = job.id();
     let subject = subject(job);
     if job.status == JobStatus::Blocked {
@@ -56,7 +56,7 @@ fn describe_with_status(job: &JobJson, status: &str) -> String {
         Some(Suspension::Failed) => {
             format!("{subject} has failed{reason}{error}; see `raftq show {id}`{}", next_step_hint(job))
         }
-        None => format!("{subject}: {status}{reason}{error}"),
+        None => format!("{subject}: {state}{reason}{error}"),
     }
 }
 
@@ -169,7 +169,7 @@ mod tests {
             { "history": [{ "exit_code": null, "fail_reason": "preceding_op" }] },
         ]);
         let job: JobJson = sample(json!({ "id": 17, "status": "error", "ops": ops }));
-        assert_eq!(describe_with_status(&job, "failed"), "job 17: failed (exit code 3)");
+        assert_eq!(describe_with_state(&job, "failed"), "job 17: failed (exit code 3)");
     }
 
     #[test]
@@ -194,12 +194,9 @@ mod tests {
         );
         let held: JobJson = sample(json!({ "id": 17, "status": "buried", "suspended": "on_hold" }));
         assert_eq!(describe_outcome(&held), "job 17 is on hold; see `raftq show 17`, then `raftq unhold 17`");
-        assert_eq!(
-            describe_with_status(&job("success", json!([{ "exit_code": 0 }])), "succeeded"),
-            "job 17: succeeded"
-        );
+        assert_eq!(describe_with_state(&job("success", json!([{ "exit_code": 0 }])), "succeeded"), "job 17: succeeded");
         let killed = job("error", json!([{ "fail_reason": "signal", "signal": 9 }]));
-        assert_eq!(describe_with_status(&killed, "failed"), "job 17: failed (signal 9)");
+        assert_eq!(describe_with_state(&killed, "failed"), "job 17: failed (signal 9)");
     }
 
     #[test]

@@ -7,7 +7,7 @@ use raftq_api::{
 use serde::{Deserialize, Serialize};
 
 use super::waiter::{LONG_POLL, OUTAGE_PAUSE, is_outage};
-use crate::{Client, ClientError, request::millis, running_job};
+use crate::{Client, ClientError, JobState, request::millis, running_job};
 
 /// How a group ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,16 @@ impl GroupOutcome {
     pub const ANY: &'static [Self] = &[Self::Success, Self::Error, Self::Canceled];
 }
 
+impl From<GroupOutcome> for JobState {
+    fn from(outcome: GroupOutcome) -> Self {
+        match outcome {
+            GroupOutcome::Success => Self::Succeeded,
+            GroupOutcome::Error => Self::Failed,
+            GroupOutcome::Canceled => Self::Canceled,
+        }
+    }
+}
+
 /// The progress of a group.
 #[derive(Clone, Debug, Deserialize)]
 #[non_exhaustive]
@@ -40,7 +50,7 @@ pub struct GroupInfo {
     pub started_at: Option<WallMs>,
     pub last_finished_at: Option<WallMs>,
     pub outcome: Option<GroupOutcome>,
-    /// Whether no member is ready, delayed or running.
+    /// Whether no member can run without a user's action.
     pub settled: bool,
 }
 

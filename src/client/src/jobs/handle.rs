@@ -3,8 +3,11 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use raftq_api::{
-    CancelRequest, JobId, JobState, LogDoc, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
-    endpoints::{CancelJob, DeleteJob, KickJob, LogQuery, LogResponse, RetryJob, SendSignal, ShowJob, ShowLog},
+    CancelRequest, JobId, JobState, LogDoc, MaybeKnown, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
+    endpoints::{
+        CancelJob, DeleteJob, HoldJob, LogQuery, LogResponse, RerunJob, RetryJob, SendSignal, ShowJob, ShowLog,
+        UnholdJob,
+    },
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -30,7 +33,7 @@ pub struct JobHandle<T = Value> {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum WaitError {
-    /// The job was buried, failed or was canceled, or it stays blocked because a job that it needs is buried.
+    /// The job has failed, was canceled or is on hold, or it needs a job that has failed or is on hold.
     #[error(transparent)]
     Failed(JobFailure),
     /// The timeout expired. The job is not affected.
@@ -46,10 +49,12 @@ pub enum WaitError {
 
 /// Describes a job that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("job {id} did not succeed ({status}){}", .summary.as_ref().or(.error.as_ref()).or(.reason.as_ref()).map(|cause| format!(": {cause}")).unwrap_or_default())]
+#[error("job {id} did not succeed ({}){}", .state.label(), .summary.as_ref().or(.error.as_ref()).or(.reason.as_ref()).map(|cause| format!(": {cause}")).unwrap_or_default())]
 #[non_exhaustive]
 pub struct JobFailure {
     pub id: JobId,
+    /// `Waiting` if the job needs a job that has failed or is on hold.
+    pub state: JobState,
     pub status: JobStatus,
     /// The job's `fail_reason`, such as `error` or `panic`.
     pub reason: Option<String>,
@@ -118,9 +123,30 @@ impl<T> JobHandle<T> {
         self.client.endpoint(CancelJob(self.id)).body(&request).execute().await
     }
 
-    /// Retries a buried, failed or canceled job, or queues a delayed job now.
+    /// Runs a failed or canceled job again under its ID, or starts a retrying or scheduled job now. A job on hold is
+    /// rejected.
     pub async fn retry(&self) -> Result<(), ClientError> {
-        self.client.endpoint(KickJob(self.id)).execute().await
+        self.client.endpoint(RetryJob(self.id)).execute().await
+    }
+
+    /// Submits a copy of the job, even if the job has succeeded, and returns the copy.
+    pub async fn rerun(&self) -> Result<Self, ClientError> {
+        #[derive(serde::Deserialize)]
+        struct Submitted {
+            id: JobId,
+        }
+        let Submitted { id } = self.client.endpoint(RerunJob(self.id)).fetch().await?;
+        Ok(Self { outcome: SubmitOutcome::Created, ..self.client.job(id) })
+    }
+
+    /// Keeps the job from starting until [`unhold`](Self::unhold).
+    pub async fn hold(&self) -> Result<(), ClientError> {
+        self.client.endpoint(HoldJob(self.id)).execute().await
+    }
+
+    /// Lifts the job's hold. A failed job is rejected.
+    pub async fn unhold(&self) -> Result<(), ClientError> {
+        self.client.endpoint(UnholdJob(self.id)).execute().await
     }
 
     /// Retries a workflow from this step, which runs again together with all later steps.
@@ -176,7 +202,15 @@ impl<T: DeserializeOwned> JobHandle<T> {
         let attempt = job.ops.iter().rev().find_map(|op| op.history.last().filter(|attempt| attempt.error.is_some()));
         let error = attempt.and_then(|attempt| attempt.error.clone());
         let summary = attempt.and_then(|attempt| attempt.summary.clone()).or_else(|| job.error_line.clone());
-        Err(WaitError::Failed(JobFailure { id: job.id, status, reason: job.fail_reason.clone(), error, summary }))
+        let state = job.state.as_ref().and_then(MaybeKnown::known).unwrap_or(status.likely_state());
+        Err(WaitError::Failed(JobFailure {
+            id: job.id,
+            state,
+            status,
+            reason: job.fail_reason.clone(),
+            error,
+            summary,
+        }))
     }
 
     /// Like [`JobHandle::wait`], but returns [`WaitError::Timeout`] after `timeout`.

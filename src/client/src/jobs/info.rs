@@ -92,6 +92,18 @@ impl JobStatus {
         matches!(self, Self::Buried | Self::Error | Self::Canceled)
     }
 
+    /// Returns the state of a record that has only a status.
+    pub(super) fn likely_state(self) -> JobState {
+        match self {
+            Self::Queued | Self::Blocked | Self::Unknown => JobState::Waiting,
+            Self::Delayed => JobState::Scheduled,
+            Self::Reserved | Self::Running | Self::Canceling => JobState::Running,
+            Self::Success => JobState::Succeeded,
+            Self::Buried | Self::Error => JobState::Failed,
+            Self::Canceled => JobState::Canceled,
+        }
+    }
+
     pub(super) fn of_record(status: &raftq_api::JobStatus) -> Self {
         Self::deserialize(StrDeserializer::<serde_json::Error>::new(status.name())).unwrap_or(Self::Unknown)
     }

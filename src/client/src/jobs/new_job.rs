@@ -5,14 +5,15 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raftq_api::{Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, OnConflict, OnFailure, Priority, Rate, Spec};
+use raftq_api::{
+    Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, JobState, OnConflict, OnFailure, Priority, Rate, Spec,
+};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{
     Map, Number, Value,
     value::{RawValue, to_raw_value},
 };
 
-use super::GroupOutcome;
 use crate::{
     ClientError, TraceContext,
     encoding::{self, encode_plain, encode_typed},
@@ -128,13 +129,13 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.backoff = Some(Backoff { base_ms: Some(millis(base)), cap_ms: Some(millis(cap)) }))
     }
 
-    /// Sets what happens when no retries are left. By default, the job is buried, and is then still unfinished: it keeps
+    /// Sets what happens when no retries are left. By default, the job fails but is still unfinished: it keeps
     /// its [unique](Self::unique) key and blocks the jobs that wait for it. [`OnFailure::Error`] finishes the job.
     pub fn on_failure(self, policy: OnFailure) -> Self {
         self.customize(|spec| spec.on_failure = Some(policy))
     }
 
-    /// Returns the unfinished job with this key, even a buried job, instead of creating a job.
+    /// Returns the unfinished job with this key, even a failed job, instead of creating a job.
     pub fn unique(self, key: &str) -> Self {
         self.customize(|spec| spec.unique = Some(key.into()))
     }
@@ -202,7 +203,7 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.grace_s = seconds(period))
     }
 
-    /// Buries the job if its worker is lost or a shutdown interrupts its handler, instead of running the job again.
+    /// Fails the job if its worker is lost or a shutdown interrupts its handler, instead of running the job again.
     pub fn at_most_once(self) -> Self {
         self.customize(|spec| spec.rerun_on_loss = Some(false))
     }
@@ -217,21 +218,30 @@ impl<Target> NewJob<Target> {
         self.after_success(JobRef::Named(label.into()))
     }
 
-    /// Runs the job after the earlier jobs of its own [group](Self::group) have finished. A buried job has not finished,
+    /// Runs the job after the earlier jobs of its own [group](Self::group) have finished. A job that awaits a retry has not,
     /// so see [`on_failure`](Self::on_failure). For another group, use [`after_group_outcome`](Self::after_group_outcome).
     pub fn after_group(mut self, group: &str) -> Self {
         self.draft.turns.push(group.into());
-        self.after_group_outcome(group, &[])
+        self.after_group_outcome::<JobState>(group, &[])
     }
 
-    /// Runs the job if a group ends with one of these outcomes, such as [`GroupOutcome::ANY`], and cancels the job
-    /// otherwise. The group must exist.
-    pub fn after_group_outcome(self, group: &str, outcomes: &[GroupOutcome]) -> Self {
-        let accept = FinalStatuses {
-            success: outcomes.contains(&GroupOutcome::Success),
-            error: outcomes.contains(&GroupOutcome::Error),
-            canceled: outcomes.contains(&GroupOutcome::Canceled),
-        };
+    /// Runs the job if a group ends with one of these outcomes, such as `&[JobState::Succeeded]` or [`GroupOutcome::ANY`](crate::GroupOutcome::ANY),
+    /// and cancels the job otherwise. The group must exist.
+    pub fn after_group_outcome<O: Copy + Into<JobState>>(mut self, group: &str, outcomes: &[O]) -> Self {
+        let mut accept = FinalStatuses::default();
+        for outcome in outcomes {
+            match (*outcome).into() {
+                JobState::Succeeded => accept.success = true,
+                JobState::Failed => accept.error = true,
+                JobState::Canceled => accept.canceled = true,
+                other => {
+                    self.draft.error = Some(ClientError::Usage(format!(
+                        "cannot depend on the state `{}`: expected succeeded, failed or canceled",
+                        other.name()
+                    )));
+                }
+            }
+        }
         self.customize(|spec| spec.depends.push(Depends { on: JobRef::Group(group.into()), accept }))
     }
 
@@ -324,7 +334,7 @@ impl<Target> NewJob<Target> {
         if let Some(group) = turns.iter().find(|group| !spec.groups.contains(*group)) {
             return Err(ClientError::Usage(format!(
                 "cannot depend on group `{group}` without an outcome: use `after_group_outcome` with \
-                 `&[GroupOutcome::Success]` or `GroupOutcome::ANY`"
+                 `&[JobState::Succeeded]` or `GroupOutcome::ANY`"
             )));
         }
         if !meta.is_empty() {

@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, mem};
 
 use raftq_api::{
-    ChildRecord, JobId, LeaseId, ResultPage, ResultRecord,
+    ChildRecord, JobId, JobState, LeaseId, MaybeKnown, ResultPage, ResultRecord,
     endpoints::{LeasedPageQuery, ListGroupResults, ListInputs, PageQuery},
 };
 use serde::de::DeserializeOwned;
@@ -16,6 +16,8 @@ use crate::{Client, ClientError};
 #[derive(Clone, Debug)]
 pub struct JobOutcome {
     pub id: JobId,
+    /// `None` if the job was deleted.
+    pub state: Option<JobState>,
     /// `None` if the job was deleted.
     pub status: Option<JobStatus>,
     /// The job's name. The children of a step have none, because their position identifies them.
@@ -33,11 +35,11 @@ pub struct JobOutcome {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResultError {
-    /// The job was buried, failed or was canceled.
+    /// The job has failed, was canceled or is on hold.
     #[error(transparent)]
     Failed(JobFailure),
     /// The job has not ended yet.
-    #[error("cannot get the result of job {0}: the job has not finished ({1})")]
+    #[error("cannot get the result of job {0}: the job has not finished")]
     Unfinished(JobId, JobStatus),
     /// The job was deleted, or the token cannot see it.
     #[error("cannot get the result of job {0}: the job was deleted")]
@@ -147,6 +149,7 @@ impl JobOutcome {
             Some(JobStatus::Success) => Ok(()),
             Some(status) if status.is_unsuccessful() => Err(ResultError::Failed(JobFailure {
                 id,
+                state: self.state.unwrap_or(status.likely_state()),
                 status,
                 reason: self.reason.clone(),
                 error: self.error.clone(),
@@ -158,9 +161,10 @@ impl JobOutcome {
     }
 
     pub(crate) fn of_child(child: ChildRecord) -> Self {
-        let ChildRecord { id, status, result, fail_reason, error, summary, .. } = child;
+        let ChildRecord { id, state, status, result, fail_reason, error, summary, .. } = child;
         Self::of_record(ResultRecord {
             id,
+            state,
             status,
             result,
             fail_reason,
@@ -171,9 +175,11 @@ impl JobOutcome {
     }
 
     fn of_record(record: ResultRecord) -> Self {
+        let status = record.status.as_ref().map(JobStatus::of_record);
         Self {
             id: record.id,
-            status: record.status.as_ref().map(JobStatus::of_record),
+            state: record.state.as_ref().and_then(MaybeKnown::known).or(status.map(JobStatus::likely_state)),
+            status,
             name: record.name.map(Into::into),
             reason: record.fail_reason.map(Into::into),
             error: record.error,

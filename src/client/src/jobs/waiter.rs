@@ -62,7 +62,7 @@ struct Poller {
     is_counted: bool,
 }
 
-/// Returns the job once it has finished, is buried, or is stuck behind a buried job.
+/// Returns the job once it has finished, has failed or is on hold, or is stuck behind such a job.
 pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<JobRecord>, ClientError> {
     loop {
         let (reply, result) = oneshot::channel();
@@ -170,7 +170,7 @@ impl Poller {
             ids: Some(jobs.iter().map(JobId::to_string).collect::<Vec<_>>().join(",")),
             status: Some(JobStatus::join(&ENDED)),
             archived: Some(true),
-            fields: Some(Field::join(&[Field::Id, Field::Status, Field::FailReason, Field::Ops])),
+            fields: Some(Field::join(&[Field::Id, Field::Status, Field::State, Field::FailReason, Field::Ops])),
             wait_ms: Some(millis(duration)),
             ..JobListQuery::default()
         };

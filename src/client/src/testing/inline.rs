@@ -12,7 +12,7 @@ use raftq_api::{ErrorBody, JobId, LeaseItem, Spec, SubmitRequest, WallMs, json};
 use raftq_types::{fail_reason, limits::JOB_BYTES_MAX};
 use serde_json::value::RawValue;
 
-use crate::{ClientError, JobFailure, JobStatus, request::millis};
+use crate::{ClientError, JobFailure, JobState, JobStatus, request::millis};
 
 /// The job fields that have no effect on a first attempt that nothing interrupts.
 const ACCEPTED_FIELDS: [&str; 13] = [
@@ -169,6 +169,7 @@ impl InlineJob {
         }
         Ok(Err(JobFailure {
             id: self.id,
+            state: JobState::Failed,
             status: JobStatus::Buried,
             reason: Some(reason.into()),
             error: Some(error.into()),

@@ -37,7 +37,7 @@ pub fn is_subject_to_dependencies(job: &Job, rules: &Rules) -> bool {
 }
 
 fn fail(job: &mut Job, dep: &Dependency, writer: &mut JobRowWriter) {
-    let text = dep.failure_message();
+    let text = dep.failure_message(writer.rules);
 
     // A dependent of a group is a callback, and a callback that is not needed has not failed.
     if dep.outcome == Some(Status::Canceled) || dep.group_position().is_some() {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
+    feature_level::Rules,
     ids::JobId,
     job::{Dependency, FinalStatuses, JobRef, Spec, Status},
 };
@@ -53,6 +54,17 @@ impl FinalStatuses {
         statuses.filter(|status| self.allows(*status)).map(Status::name).collect()
     }
 
+    /// Describes an outcome that is not accepted.
+    pub fn describe_mismatch(self, subject: &str, outcome: Status) -> String {
+        let accepted = [Status::Success, Status::Error, Status::Canceled].into_iter();
+        let accepted: Vec<_> = accepted.filter(|status| self.allows(*status)).map(Status::outcome_name).collect();
+        format!(
+            "{subject} finished as {}, but the dependency requires {}",
+            outcome.outcome_name(),
+            accepted.join(" or ")
+        )
+    }
+
     /// An empty list accepts success and error.
     pub fn allows(self, outcome: Status) -> bool {
         match outcome {
@@ -76,9 +88,12 @@ impl Dependency {
     }
 
     /// Describes why the dependent cannot run. Panics if the outcome is not known yet.
-    pub fn failure_message(&self) -> String {
+    pub fn failure_message(&self, rules: &Rules) -> String {
         let outcome = self.outcome.expect("a failed dependency has an outcome");
         let subject = self.group_position().map_or_else(|| format!("job {}", self.on), |_| "the group".to_owned());
+        if rules.messages_name_states {
+            return self.accept.describe_mismatch(&subject, outcome);
+        }
         format!("{subject} ended as {}, required was {}", outcome.name(), self.accept.names().join(" or "))
     }
 

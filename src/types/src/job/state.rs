@@ -79,7 +79,29 @@ impl JobState {
     }
 }
 
+impl Status {
+    /// Returns the name of the state in which a job has finished. Any other status returns its own name.
+    pub fn outcome_name(self) -> &'static str {
+        match self {
+            Self::Success => JobState::Succeeded.name(),
+            Self::Error => JobState::Failed.name(),
+            other => other.name(),
+        }
+    }
+
+    /// Parses the outcome of a finished job, which can be named by its state or by its status.
+    pub fn parse_outcome(word: &str) -> Option<Self> {
+        let mut outcomes = Self::ALL.into_iter().filter(|status| status.is_final());
+        outcomes.find(|status| word == status.outcome_name() || word == status.name())
+    }
+}
+
 impl Job {
+    /// Returns whether the job is on hold, or will be once its worker has returned it.
+    pub fn has_hold(&self) -> bool {
+        self.is_on_hold() || self.is_unschedulable() || self.lease().is_some_and(|lease| lease.hold_after)
+    }
+
     pub fn state(&self) -> JobState {
         self.state_with(self.status())
     }

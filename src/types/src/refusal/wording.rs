@@ -14,7 +14,7 @@ use crate::{
         denial::{ALL_QUEUES, Denial},
     },
     ids::JobId,
-    job::{ChildResult, Status},
+    job::{ChildResult, FinalStatuses, Status},
     resources::format_milli,
 };
 
@@ -255,11 +255,9 @@ fn describe_state(cause: &StateCause) -> String {
         }
         StateCause::Replaced { id } => format!("job {id} has replaced this job; retry or rerun that job instead"),
         StateCause::DependencyFailed { id, status, required } => {
-            describe_failed_dependency(&format!("job {id}"), *status, &required.names())
+            describe_failed_dependency(&format!("job {id}"), *status, *required)
         }
-        StateCause::GroupFailed { status, required } => {
-            describe_failed_dependency("the group", *status, &required.names())
-        }
+        StateCause::GroupFailed { status, required } => describe_failed_dependency("the group", *status, *required),
         StateCause::HiddenDependencyFailed => {
             "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
         }
@@ -334,13 +332,8 @@ fn describe_state(cause: &StateCause) -> String {
     }
 }
 
-fn describe_failed_dependency(subject: &str, status: Status, required: &[&str]) -> String {
-    format!(
-        "cannot retry the job: {subject} finished as {}, but the dependency requires {}; retry both jobs, or rerun \
-         this job",
-        status.name(),
-        required.join(" or ")
-    )
+fn describe_failed_dependency(subject: &str, status: Status, required: FinalStatuses) -> String {
+    format!("cannot retry the job: {}; retry both jobs, or rerun this job", required.describe_mismatch(subject, status))
 }
 
 fn describe_limit(limit: ClusterLimit) -> &'static str {
@@ -447,8 +440,7 @@ fn describe_revoked_submitter(queue: &str) -> String {
 fn predicate(status: Status) -> &'static str {
     match status {
         Status::Queued | Status::Blocked | Status::Delayed => "is waiting",
-        Status::Reserved => "is reserved",
-        Status::Running => "is running",
+        Status::Reserved | Status::Running => "is running",
         Status::Canceling => "is being canceled",
         Status::Buried => "has failed or is on hold",
         Status::Success => "succeeded",

@@ -76,7 +76,7 @@ pub struct Needs {
 #[serde(rename_all = "lowercase")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
 pub enum OnFailure {
-    /// The job is buried until it is kicked. This is the default for jobs with one op.
+    /// The job stays unfinished until it is retried or canceled. This is the default for jobs with one op.
     Bury,
     /// The op and all later ops finish with an error. This is the default for jobs with several ops.
     Error,

@@ -47,9 +47,10 @@ impl Dependency {
     fn mismatch(&self) -> Option<String> {
         let accepted = self.accepted();
         let outcome = self.outcome?;
-        let all = [(accepted.success, "success"), (accepted.error, "error"), (accepted.canceled, "canceled")];
+        let all = [(accepted.success, "succeeded"), (accepted.error, "failed"), (accepted.canceled, "canceled")];
         let required: Vec<&str> = all.into_iter().filter(|(accepts, _)| *accepts).map(|(_, name)| name).collect();
-        Some(format!("job {} ended as {}, required was {}", self.on, outcome.name(), required.join(" or ")))
+        let (outcome, required) = (outcome.outcome_name(), required.join(" or "));
+        Some(format!("job {} finished as {outcome}, but the dependency requires {required}", self.on))
     }
 
     pub fn has_failed(&self) -> bool {

@@ -52,7 +52,7 @@ def update_from_job(result: Any, job: Job) -> None:
     failed = [attempt for attempt in op["history"] if attempt.get("fail_reason") not in NOT_FAILURES]
     errors = [task_error(attempt["fail_reason"], attempt.get("error")) for attempt in failed]
     if job.status == "canceled" or (status == TaskResultStatus.FAILED and not errors):
-        errors.append(TaskError(exception_class_path=GENERIC_ERROR, traceback=f"job {job.id} is {job.status}"))
+        errors.append(TaskError(exception_class_path=GENERIC_ERROR, traceback=f"job {job.id} is {job.state}"))
 
     workers = [attempt["worker"] for attempt in op["history"] if attempt.get("worker")]
     if status == TaskResultStatus.RUNNING:

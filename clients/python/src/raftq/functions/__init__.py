@@ -333,7 +333,7 @@ class Pending(Generic[T]):
         return self.job.stream(after=after, follow=follow, timeout=timeout)
 
     def ready(self) -> bool:
-        """Returns whether the job has finished, is buried or was deleted."""
+        """Returns whether the job has finished, has failed, is on hold or was deleted."""
         try:
             return self.status in SETTLED
         except NotFound:  # With `remove=True`, a success deletes the job.

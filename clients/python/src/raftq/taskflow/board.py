@@ -37,7 +37,7 @@ log = logging.getLogger("raftq")
 
 QUEUE = "taskflow"
 LEASE_S = 60.0
-# How often a job can lose its conductor. The default would bury the job after the fourth loss.
+# How often a job can lose its conductor. The default would fail the job after the fourth loss.
 LOST_LIMIT = 100_000
 FIELDS = "id,status,priority,ops,received_at,changed_at,version"
 # The duration of one long poll.
@@ -193,7 +193,7 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     @base.check_who  # type: ignore[untyped-decorator]
     def trash(self, job: RaftqJob, who: str) -> None:
-        """Buries the job. `raftq retry` returns the job to the board."""
+        """Fails the job. `raftq retry` returns the job to the board."""
         self._end(job, who, '"do":"bury","reason":"trashed"')
 
     def register_entity(self, entity: Any) -> None:

@@ -29,7 +29,7 @@ PRIORITIES = {
 
 
 def state_of(status: str) -> str:
-    """Maps a status to a TaskFlow state. Finished and buried jobs are no longer on the board."""
+    """Maps a status to a TaskFlow state. Finished, failed and held jobs are no longer on the board."""
     if status in CLAIMED:
         return str(states.CLAIMED)
     return str(states.UNCLAIMED if status in UNCLAIMED else states.COMPLETE)

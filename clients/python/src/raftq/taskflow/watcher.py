@@ -113,5 +113,5 @@ class BoardWatcher:
 
 
 def _is_posting(event: Event) -> bool:
-    """Returns whether the event is a submission or a kick."""
+    """Returns whether the event is a submission or a retry."""
     return event.kind == "posted" or (event.data.get("was") in ENDED and event.data.get("status") not in ENDED)

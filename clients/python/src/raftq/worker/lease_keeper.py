@@ -50,7 +50,7 @@ OUTCOMES = {
     b'"do":"finish","outcome":"success"': "succeeded",
     b'"do":"finish","outcome":"failure"': "failed",
     b'"do":"release"': "was released",
-    b"": "was buried",
+    b"": "failed",
 }
 
 # These errors mean that the worker no longer holds the lease.

@@ -346,7 +346,7 @@ class Task(TaskUpdates):
         return self.item(to_json({"do": "release", "delay_ms": _ms(delay), "cause": cause, **(fields or {})})[1:-1].decode())
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
-        """Puts the job on hold until a user kicks it, optionally with a new priority."""
+        """Fails the job without a retry, and keeps it for a user to retry, optionally with a new priority."""
         self._end_with_failure({"do": "bury", "reason": head(str(reason), ERROR_BYTES_MAX) or None, **_priority_field(priority)})
 
     def __enter__(self) -> Self:

@@ -204,10 +204,10 @@ fields!(getters use doc, job, spec; {
     /// How often a worker released the job. A full job omits this count, `buries` and `kicks` if they are 0.
     releases: u32 = Releases, display [OmitZero, Dedicated],
         from Counts => doc.parts.counts.releases;
-    /// How often the job was buried, for any reason.
+    /// How often the job failed without finishing, or was put on hold.
     buries: u32 = Buries, display [OmitZero, Dedicated],
         from Counts => doc.parts.counts.buries;
-    /// How often the job was kicked or retried on request.
+    /// How often the job was retried on request, or its hold was lifted.
     kicks: u32 = Kicks, display [OmitZero, Dedicated],
         from Counts => doc.parts.counts.kicks;
     /// The party on whose behalf the job runs.
@@ -226,7 +226,7 @@ fields!(getters use doc, job, spec; {
     /// Why the job is not running.
     wait_reasons: Vec<WaitReasonView> = WaitReasons, display [Derived, Dedicated],
         from State => &doc.parts.wait_reasons;
-    /// Why the status is `buried`.
+    /// Why the job does not run until someone acts.
     suspended: Option<MaybeKnown<Suspension>> = Suspended, display [Derived, Dedicated],
         from Job => job.wait.suspension;
     /// When the job failed, whether it finished or waits for a retry. Filters on `ended_at` use this time for failed

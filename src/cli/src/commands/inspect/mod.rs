@@ -19,12 +19,15 @@ use crate::{
     output::humanize,
 };
 
+/// The events that the API names after a status, and that the CLI names after the job's state.
+const STATUS_KINDS: [&str; 4] = ["queued", "delayed", "blocked", "buried"];
+
 #[derive(Debug, clap::Args)]
 pub struct EventsArgs {
     /// Resume after the event with this ID. Use 0.0 for the oldest retained event [default: only new events]
     #[arg(long, value_name = "ID")]
     from: Option<String>,
-    /// Show only these kinds of events, such as posted, started, finished, removed or schedule_slot [default: all]
+    /// Show only these kinds of events, such as posted, started, finished, failed or removed [default: all]
     #[arg(long, value_name = "KIND,...", value_delimiter = ',')]
     kind: Vec<String>,
     /// Exit after this many events [default: unlimited]
@@ -45,23 +48,33 @@ pub async fn events(context: &CliContext, args: EventsArgs) -> CliResult {
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
         let event = with_timeout(context, events.next()).await??;
-        if !args.kind.is_empty() && !args.kind.contains(&event.kind) {
+        let state = entered_state(&event.kind, &event.data).map(JobState::name);
+        if !args.kind.is_empty() && !args.kind.iter().any(|kind| *kind == event.kind || Some(&**kind) == state) {
             continue;
         }
         left -= 1;
+        let kind = state.filter(|_| STATUS_KINDS.contains(&&*event.kind)).unwrap_or(&event.kind).to_owned();
 
         if context.output.is_json() {
             let data: Value =
                 serde_json::from_str(&big_numbers::escape_numbers(&event.data)).unwrap_or(Value::String(event.data));
             context.output.json(&json!({ "id": event.id, "event": event.kind, "data": data }))?;
         } else if context.output.is_terminal() {
-            context.output.line(&format!("{}  {}  {}", event.id, event.kind, describe_event(&event.data)))?;
+            context.output.line(&format!("{}  {kind}  {}", event.id, describe_event(&event.data)))?;
         } else {
-            context.output.rows(&[], &[vec![event.id, event.kind, event.data]])?;
+            context.output.rows(&[], &[vec![event.id, kind, event.data]])?;
         }
         context.output.check_stdout_open()?;
     }
     Ok(ExitKind::Ok)
+}
+
+/// Returns the state that a job has entered with this event.
+fn entered_state(kind: &str, data: &str) -> Option<JobState> {
+    if !STATUS_KINDS.contains(&kind) && !matches!(kind, "started" | "finished") {
+        return None;
+    }
+    JobState::parse(serde_json::from_str::<Value>(data).ok()?["state"].as_str()?)
 }
 
 /// Formats an event's data as `ID: 17, State: succeeded`.

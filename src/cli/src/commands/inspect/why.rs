@@ -11,7 +11,7 @@ use crate::{
     output::{
         format::{RenderContext, Style, pluralize, sanitize_line},
         humanize,
-        vocabulary::state_label,
+        vocabulary::{state_label, state_name},
         waits,
     },
     parse::{selector::SelectorArgs, units},
@@ -86,7 +86,7 @@ fn print_piped(context: &CliContext, response: &WhyResponse, prefix: &str) -> Re
         let deadline = reason.and_then(|reason| waits::deadline(&reason.cause));
         let deadline = deadline.map(|(event, at)| format!("; {event} {}", units::format_time(at)));
         let time = due.take().or(deadline).unwrap_or_default();
-        context.output.line(&format!("{prefix}{}: {}{time}", response.status, sanitize_line(line)))?;
+        context.output.line(&format!("{prefix}{}: {}{time}", state_name(state(response)), sanitize_line(line)))?;
     }
     Ok(())
 }

@@ -105,9 +105,9 @@ pub struct ListArgs {
     after: Option<String>,
 }
 
-const FIELDS: [&str; 8] = ["id", "status", "priority", "queue", "name", "attempts", "received_at", "ended_at"];
+const FIELDS: [&str; 8] = ["id", "state", "priority", "queue", "name", "attempts", "received_at", "ended_at"];
 /// The fields for `--similar`, with the grouping fields first.
-const SIMILAR_FIELDS: [&str; 7] = ["id", "status", "exit_code", "fail_reason", "queue", "name", "ended_at"];
+const SIMILAR_FIELDS: [&str; 7] = ["id", "state", "exit_code", "fail_reason", "queue", "name", "ended_at"];
 const SIMILAR: &str = "similar";
 /// The duration of one long poll.
 const LONG_POLL_MS: u64 = 5_000;
@@ -183,7 +183,7 @@ fn output_fields(context: &CliContext, args: &ListArgs) -> Result<Vec<String>, C
     };
     let mut fields = chosen_fields(defaults, args.fields.as_deref());
     if context.output.is_json() && args.has_standard_fields() {
-        fields.push("state".to_owned());
+        fields.push("status".to_owned());
     }
 
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {

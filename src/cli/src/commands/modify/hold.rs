@@ -1,6 +1,6 @@
 //! `raftq hold` and `raftq unhold`.
 
-use raftq_api::BuryRequest;
+use raftq_api::HoldRequest;
 
 use crate::{
     context::CliContext,
@@ -28,8 +28,8 @@ pub struct UnholdArgs {
 pub async fn hold(context: &CliContext, args: HoldArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
 
-    let request = BuryRequest { reason: args.reason.map(Into::into) };
-    let action = JobAction::new(Operation::Bury(request), "hold", "hold --state waiting");
+    let request = HoldRequest { reason: args.reason.map(Into::into) };
+    let action = JobAction::new(Operation::Hold(request), "hold", "hold --state waiting");
     apply(context, &args.select, &action).await
 }
 

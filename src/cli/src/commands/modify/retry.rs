@@ -1,10 +1,10 @@
-//! `raftq retry`: runs jobs again under their IDs. It lifts a hold only if the job is specified by ID.
+//! `raftq retry`: runs jobs again under their IDs.
 
 use raftq_api::{Field, JobId, JobState, RetryRequest, WorkflowSummary, endpoints::SummarizeSteps};
 
 use crate::{
     context::CliContext,
-    error::{CliError, CliResult},
+    error::{CliError, CliResult, ExitKind},
     job_changes::{JobAction, Operation, RequiredSelector, apply, ended_callbacks},
     output::restarts,
     parse::{
@@ -65,15 +65,10 @@ async fn retry_selected(context: &CliContext, select: RequiredSelector, from: Op
     if let Some(step) = from {
         return Box::pin(retry_from(context, &select, &step)).await;
     }
-    // For jobs that are specified by ID, a retry is a kick, which also lifts holds.
-    if !select.selection.ids.is_empty() && !select.selection.is_by_property() {
-        let stored_failure = find_stored_failure(context, &select.selection).await?;
-        let exit = apply(context, &select, &JobAction::new(Operation::Kick, "retry", "retry --state failed")).await?;
-        stored_failure.inspect(|note| context.output.note(note));
-        return Ok(exit);
-    }
-    let action = JobAction::new(Operation::Retry, "retry", "retry --state failed");
-    apply(context, &select, &action).await
+    let stored_failure = find_stored_failure(context, &select.selection).await?;
+    let exit = apply(context, &select, &JobAction::new(Operation::Retry, "retry", "retry --state failed")).await?;
+    stored_failure.filter(|_| exit == ExitKind::Ok).inspect(|note| context.output.note(note));
+    Ok(exit)
 }
 
 async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str) -> CliResult {

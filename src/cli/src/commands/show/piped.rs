@@ -2,25 +2,29 @@
 
 use std::time::Duration;
 
-use raftq_api::{AttemptRecord, FieldDisplay, JobStatus, OpRecord, spec::exec_args::output_files};
+use raftq_api::{AttemptRecord, FieldDisplay, JobState, OpRecord, spec::exec_args::output_files};
 use serde_json::Value;
 
 use super::{DetailMode, describe_result, has_display};
 use crate::{
-    output::{self, job_settings::is_default, job_text::describe_op},
+    output::{self, job_settings::is_default, job_text::describe_op, vocabulary::state_name},
     parse::units,
-    requests::job_json::JobJson,
+    requests::{job_json::JobJson, states},
 };
 
 /// These fields come first, in this order. The remaining fields follow in API order.
-const LEADING_FIELDS: [&str; 7] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by"];
+const LEADING_FIELDS: [&str; 7] = ["id", "name", "state", "queue", "priority", "groups", "blocked_by"];
 
 pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     let Some(fields) = job.raw.as_object() else { return Vec::new() };
     let is_shown = |name: &str, value: &Value| {
         let is_set = !value.is_null() && *value != Value::Array(Vec::new());
-        let is_derived =
-            has_display(name, FieldDisplay::Derived) || (name == "tenant" && *value == job.raw["submitted_by"]);
+        let is_derived = match name {
+            "state" => false,
+            "status" => true,
+            "tenant" => *value == job.raw["submitted_by"],
+            _ => has_display(name, FieldDisplay::Derived),
+        };
         is_set && (mode == DetailMode::All || !(is_derived || is_default(name, value)))
     };
 
@@ -32,7 +36,7 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     record.extend(job.wait_messages().into_iter().map(|message| ("wait_reason", message.to_owned())));
 
     for (index, op) in job.ops.iter().enumerate() {
-        record.push(("op", headline(index, op)));
+        record.push(("op", headline(index, op, states::of_op(job, index))));
         record.extend(op.timeout_s.as_ref().map(|seconds| ("timeout_s", seconds.to_string())));
         record.extend(output_files(&op.args.to_value(), job.id()));
         record.extend(outcome_fields(op));
@@ -44,9 +48,9 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     record
 }
 
-/// `0: exec ./extract --day 2026-11-20, success`.
-fn headline(index: usize, op: &OpRecord) -> String {
-    format!("{index}: {} {}, {}", op.kind, describe_op(op), op.status)
+/// `0: exec ./extract --day 2026-11-20, succeeded`.
+fn headline(index: usize, op: &OpRecord, state: Option<JobState>) -> String {
+    format!("{index}: {} {}, {}", op.kind, describe_op(op), state_name(state))
 }
 
 /// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
@@ -56,7 +60,7 @@ fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let parts = [
         attempt.started_at.or(attempt.ended_at).map(units::format_time),
         attempt.host.as_ref().or(attempt.worker.as_ref()).map(|place| format!("on {place}")),
-        Some(attempt.fail_reason.clone().unwrap_or_else(|| JobStatus::Success.to_string())),
+        Some(attempt.fail_reason.clone().unwrap_or_else(|| JobState::Succeeded.name().to_owned())),
         attempt.exit_code.map(|code| format!("exit code {code}")).or(signal),
         attempt.wall_ms.map(|ms| format!("after {}", format_milliseconds(ms))),
         attempt.peak_ram_mb.map(|megabytes| format!("{megabytes} MB")),
@@ -112,7 +116,7 @@ mod tests {
     #[test]
     fn show_prints_summary_first_and_ops_last() {
         let job: JobJson = sample(json!({
-            "attempts": 1, "id": 17, "lease_ms": 60_000, "lost": 0, "queue": "default", "status": "buried", "name": "nightly", "groups": [], "blocked_by": null,
+            "attempts": 1, "id": 17, "lease_ms": 60_000, "lost": 0, "queue": "default", "status": "buried", "state": "failed", "name": "nightly", "groups": [], "blocked_by": null,
             "suspended": "failed", "failed_at": 5, "resources": {}, "process_started": true,
             "ops": [{ "index": 0, "kind": "exec", "args": { "argv": ["ls", "/my x"], "cwd": "/", "stdout_file": "o-%j" }, "status": "queued", "retries_left": 0,
                       "history": [{ "exit_code": 2, "wall_ms": 1234, "stderr": "no such file\n", "stdout": "" }] }]
@@ -126,10 +130,10 @@ mod tests {
             [
                 "id=17",
                 "name=nightly",
-                "status=buried",
+                "state=failed",
                 "queue=default",
                 "attempts=1",
-                "op=0: exec ls '/my x', queued",
+                "op=0: exec ls '/my x', failed",
                 "stdout_file=/o-17",
                 "exit_code=2",
                 "wall_ms=1.2s",
@@ -145,7 +149,7 @@ mod tests {
                     "wall_ms": 1234, "peak_ram_mb": 20 })
         };
         let job: JobJson = sample(json!({
-            "id": 17, "status": "buried", "exit_code": 2, "fail_reason": "exit_nonzero",
+            "id": 17, "status": "buried", "state": "failed", "exit_code": 2, "fail_reason": "exit_nonzero",
             "ops": [{ "kind": "exec", "args": { "shell": "make" }, "status": "queued", "history": [attempt(1), attempt(2)] },
                     { "kind": "exec", "args": { "shell": "make install" }, "status": "queued", "history": [] }]
         }));
@@ -154,7 +158,7 @@ mod tests {
         let earlier =
             format!("attempt=1: {}, on n1, exit_nonzero, exit code 1, after 1.2s, 20 MB", units::format_time(0));
         let last = ["exit_code=2", "fail_reason=exit_nonzero", "host=n1", "wall_ms=1.2s", "peak_ram_mb=20"];
-        let ops = [&["op=0: exec make, queued", earlier.as_str()][..], &last, &["op=1: exec make install, queued"]];
+        let ops = [&["op=0: exec make, failed", earlier.as_str()][..], &last, &["op=1: exec make install, waiting"]];
         assert_eq!(lines[4..], ops.concat());
     }
 }

@@ -104,12 +104,17 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
     }
     for step in &workflow.steps {
         let time = step.ended_at.map(|end| humanize::duration(end.0.saturating_sub(step.started_at.0)));
-        let parts = vec![Some(name(json!(step.step_type))), Some(name(json!(step.status))), time, step_outcome(step)];
+        let state = match step.status {
+            StepStatus::Success => JobState::Succeeded.name().to_owned(),
+            StepStatus::Error => JobState::Failed.name().to_owned(),
+            _ => name(json!(step.status)),
+        };
+        let parts = vec![Some(name(json!(step.step_type))), Some(state), time, step_outcome(step)];
         record.push(("step", line(step.name.clone(), parts)));
 
         for child in &step.children {
             let parts = vec![
-                Some(name(json!(child.status))),
+                Some(name(json!(child.state))),
                 child.run_ms.map(humanize::duration),
                 child_outcome(child, child.error.as_deref()),
             ];

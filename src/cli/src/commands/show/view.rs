@@ -40,11 +40,10 @@ pub fn describe(job: &JobJson, stored_failure: Option<&str>, mode: DetailMode, n
         DetailMode::Brief => add_settings(&mut details, &job.raw, is_dedicated),
     }
 
-    let current = job.ops.iter().position(|op| !op.status.is_final());
     for (index, op) in job.ops.iter().enumerate() {
         details.start_section();
         if job.ops.len() > 1 {
-            let state = if current == Some(index) { job.state() } else { states::of_status(&op.status) };
+            let state = states::of_op(job, index);
             details.add_styled(&format!("Op {index}"), state_label(state), Style::for_state(state));
         }
         add_op(&mut details, op, job, mode);

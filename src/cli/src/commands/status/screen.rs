@@ -1,6 +1,6 @@
 //! The layout that the terminal and piped screens of `raftq status` share. A screen fits on 24 lines.
 
-use raftq_api::{HealthLevel, JobStatus};
+use raftq_api::HealthLevel;
 
 use super::{StatusSnapshot, health};
 use crate::{
@@ -83,11 +83,6 @@ pub fn pool_summary(snapshot: &StatusSnapshot) -> String {
     // The token may have no access to any of the pool's queues.
     let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };
     format!("{off}{} of {} slots busy{queues}{others}", pool.running, pool.size)
-}
-
-/// Returns how many jobs in the cluster have one of the API `statuses`.
-pub fn count_live(snapshot: &StatusSnapshot, statuses: &[JobStatus]) -> u64 {
-    statuses.iter().filter_map(|status| snapshot.stats.live.get(status.name())).sum()
 }
 
 /// Returns the finished jobs per second, unless the rate is negligible.

@@ -49,6 +49,11 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 /// Summarizes the job counts: `12 waiting, 3 running, 5 failed; 1.5 jobs/s`. There is no ETA because it would include
 /// jobs that no worker can run. `raftq stats` shows an ETA.
 fn job_summary(snapshot: &StatusSnapshot) -> String {
+    describe_counts(snapshot)
+        + &screen::throughput(snapshot).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
+}
+
+pub fn describe_counts(snapshot: &StatusSnapshot) -> String {
     let counts = Counts::of_cluster(&snapshot.stats);
     let is_shown = |state: &JobState| match state {
         JobState::Waiting | JobState::Running | JobState::Failed => true,
@@ -56,11 +61,10 @@ fn job_summary(snapshot: &StatusSnapshot) -> String {
         _ => counts.get(*state) > 0,
     };
     let shown = JobState::ALL.into_iter().filter(is_shown);
-    let summary = shown.map(|state| format!("{} {}", counts.get(state), state.label())).collect::<Vec<_>>().join(", ");
-    summary + &screen::throughput(snapshot).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
+    shown.map(|state| format!("{} {}", counts.get(state), state.label())).collect::<Vec<_>>().join(", ")
 }
 
-fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
+pub fn queue_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<String> {
     let busy = busy_queues(&snapshot.queues);
     let backlogs: Vec<Backlog> = busy.iter().take(QUEUES_MAX).map(|queue| backlog(snapshot, queue)).collect();
     let more = more_line(busy.len().saturating_sub(QUEUES_MAX), "more queue", "raftq queue list");
@@ -235,14 +239,11 @@ mod tests {
     }
 
     #[test]
-    fn render_piped_screen_keeps_released_text() {
+    fn render_piped_screen_counts_states() {
         let screen = piped::render(&troubled(), RenderContext { width: 120, color: false, now: NOW });
         for line in [
             "leader   node 1 at 10.0.0.1:7401; 2 of 3 members answer",
-            "jobs     240 waiting, 8 running, 6 buried; 1.5 end per second",
-            "QUEUE    WAITING  OLDEST     LATER  RUNNING  BURIED",
-            "default  230      2 min ago  -      8        6       all 8 slots are busy",
-            "mail     3        5 min ago  -      -        -       no worker takes it",
+            "jobs     240 waiting, 8 running, 5 failed, 1 on hold; 1.5 end per second",
         ] {
             assert!(screen.lines().any(|printed| printed == line), "{line}:\n{screen}");
         }

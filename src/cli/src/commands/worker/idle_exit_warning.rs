@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use raftq_api::{JobStatus, QueueView, endpoints::ListQueues};
+use raftq_api::{JobState, QueueView, endpoints::ListQueues};
 
-use crate::context::CliContext;
+use crate::{context::CliContext, requests::states::Counts};
 
 /// The timeout is short so that the report does not delay the exit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -19,11 +19,10 @@ pub async fn warn_waiting_jobs(context: &CliContext, served: &[String]) {
 
 fn waiting_job_warnings(queues: &[QueueView], served: &[String]) -> Vec<String> {
     let sentence = |queue: &QueueView| {
-        let left =
-            JobStatus::WAITING.into_iter().filter_map(|status| Some((*queue.counts.get(status.name())?, status)));
-        let left: Vec<_> = left.filter(|(count, _)| *count > 0).collect();
-        let jobs = if left.iter().map(|(count, _)| count).sum::<u64>() == 1 { "job" } else { "jobs" };
-        let left = left.iter().map(|(count, status)| format!("{count} {status}")).collect::<Vec<_>>().join(", ");
+        const STATES: [JobState; 3] = [JobState::Waiting, JobState::Scheduled, JobState::Retrying];
+        let counts = Counts::of_queue(queue);
+        let jobs = if STATES.map(|state| counts.get(state)).iter().sum::<u64>() == 1 { "job" } else { "jobs" };
+        let left = counts.describe(&STATES);
         let name = &queue.name;
         (!left.is_empty()).then(|| {
             format!("queue {name} still has {left} {jobs}: use --idle-time TIME to wait for more jobs before exiting")
@@ -40,17 +39,17 @@ mod tests {
 
     #[test]
     fn waiting_jobs_of_served_queues_are_counted() {
-        let queue = |name: &str, counts| json!({ "name": name, "paused": false, "counts": counts });
+        let queue = |name: &str, states| json!({ "name": name, "paused": false, "counts": {}, "states": states });
         let queues = json!([
-            queue("burst", json!({ "delayed": 1, "buried": 3, "queued": 0 })),
-            queue("mail", json!({ "delayed": 2 })),
-            queue("etl", json!({ "blocked": 1, "delayed": 2 })),
-            queue("idle", json!({ "buried": 1 })),
+            queue("burst", json!({ "retrying": 1, "failed": 3, "waiting": 0 })),
+            queue("mail", json!({ "scheduled": 2 })),
+            queue("etl", json!({ "waiting": 1, "scheduled": 2 })),
+            queue("idle", json!({ "on_hold": 1 })),
         ]);
         let queues: Vec<QueueView> = serde_json::from_value(queues).unwrap();
         let warnings = waiting_job_warnings(&queues, &["burst", "etl", "idle"].map(str::to_owned));
         assert_eq!(warnings.len(), 2, "{warnings:?}");
-        assert!(warnings[0].starts_with("queue burst still has 1 delayed job: "), "{warnings:?}");
-        assert!(warnings[1].starts_with("queue etl still has 2 delayed, 1 blocked jobs: "), "{warnings:?}");
+        assert!(warnings[0].starts_with("queue burst still has 1 retrying job: "), "{warnings:?}");
+        assert!(warnings[1].starts_with("queue etl still has 1 waiting, 2 scheduled jobs: "), "{warnings:?}");
     }
 }

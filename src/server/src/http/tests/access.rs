@@ -45,6 +45,8 @@ const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("POST", "/v1/jobs/{id}/rerun", "submit"),
     ("POST", "/v1/jobs/{id}/archive", "submit"),
     ("POST", "/v1/jobs/{id}/priority", "submit"),
+    ("POST", "/v1/jobs/{id}/hold", "submit"),
+    ("POST", "/v1/jobs/{id}/unhold", "submit"),
     ("POST", "/v1/jobs/{id}/bury", "submit"),
     ("POST", "/v1/jobs/{id}/retry", "submit"),
     ("POST", "/v1/jobs/bulk", "submit"),

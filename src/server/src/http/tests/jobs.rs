@@ -215,7 +215,7 @@ async fn archive_changes_only_a_finished_job_and_only_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn queued_job_can_be_prioritized_buried_kicked_and_deleted() {
+async fn queued_job_can_be_prioritized_held_released_and_deleted() {
     let cluster = TestCluster::formed(1).await;
     let id = cluster.submit(JOB).await;
     let path = format!("/v1/jobs/{id}");
@@ -224,11 +224,12 @@ async fn queued_job_can_be_prioritized_buried_kicked_and_deleted() {
     assert_eq!(response.ok()["changed"], true);
     assert_eq!(cluster.job(id).await["priority"], -20);
 
-    cluster.post(0, &format!("{path}/bury"), r#"{"reason": "later"}"#).await.ok();
+    cluster.post(0, &format!("{path}/hold"), r#"{"reason": "later"}"#).await.ok();
     assert_eq!(cluster.job(id).await["status"], "buried");
 
-    assert_eq!(cluster.job_action(id, "kick").await.ok()["changed"], true);
-    assert_eq!(cluster.job_action(id, "kick").await.ok()["changed"], false);
+    cluster.job_action(id, "retry").await.assert_error(409, "conflict");
+    assert_eq!(cluster.job_action(id, "unhold").await.ok()["changed"], true);
+    assert_eq!(cluster.job_action(id, "unhold").await.ok()["changed"], false);
 
     cluster.delete(0, &path).await.ok();
     cluster.get(0, &path).await.assert_error(404, "not_found");

@@ -79,7 +79,7 @@ async fn unhold_with_failed_job_lifts_only_holds() {
 
     let request = json!({ "do": "unhold", "select": { "ids": [failed, held] } }).to_string();
     let by_ids = cluster.post_twice("/v1/jobs/bulk", "test/1", &request).await;
-    assert_eq!(by_ids["results"][0]["changed"], false);
+    assert_eq!(by_ids["results"][0]["error"]["code"], "conflict");
     assert_eq!(by_ids["results"][1]["changed"], true);
 
     submit_held(&cluster).await;

@@ -12,14 +12,14 @@ const READ_ROUTES: [&str; 8] =
 /// The routes that modify a job.
 const WRITE_ROUTES: [(Method, &str, &str); 7] = [
     (Method::POST, "/cancel", r#"{"kill":true}"#),
-    (Method::POST, "/kick", ""),
-    (Method::POST, "/bury", ""),
+    (Method::POST, "/retry", ""),
+    (Method::POST, "/hold", ""),
     (Method::POST, "/priority", r#"{"priority":7}"#),
     (Method::POST, "/archive", ""),
     (Method::PATCH, "", r#"{"comment":"x"}"#),
     (Method::DELETE, "", ""),
 ];
-const STATES: [&str; 5] = ["queued", "running", "buried", "canceled", "archived"];
+const STATES: [&str; 5] = ["queued", "running", "on_hold", "canceled", "archived"];
 /// The roles of ann's tokens, which are scoped to the queue `build`.
 const ROLES: [&[&str]; 5] = [&["read"], &["submit"], &["submit", "read"], &["work"], &["operate"]];
 const OWNERS: [JobOwner; 3] = [JobOwner::Ann, JobOwner::Colleague, JobOwner::OutOfScope];
@@ -73,7 +73,7 @@ impl ScopeFixture {
         let ids = cluster.post_json_as(token, "/v1/jobs", &json!({ "jobs": specs })).await.ok()["results"].ids();
 
         let verbs: &[&str] = match state {
-            "buried" => &["bury"],
+            "on_hold" => &["hold"],
             "canceled" => &["cancel"],
             "archived" => &["cancel", "archive"],
             _ => &[],
@@ -108,6 +108,10 @@ impl ScopeFixture {
                 }
 
                 for (method, path, body) in WRITE_ROUTES {
+                    // This is a conflict for everyone who can see the job.
+                    if (state, path) == ("on_hold", "/retry") {
+                        continue;
+                    }
                     let id = jobs.pop().expect("there are enough jobs");
                     let case = RouteCase { roles, owner, state, id, method, path, body };
                     check(&case, secret, case.send(&self.cluster, secret, id).await).await;

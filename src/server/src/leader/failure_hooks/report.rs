@@ -54,7 +54,7 @@ impl FailureReport {
     /// `None` if the job or the schedule was deleted.
     pub fn read(state: &State, rows: &dyn RowReader, notice: &FailureNotice) -> Option<Self> {
         match notice {
-            FailureNotice::Job(id) => Self::from_job(state, rows, *id),
+            FailureNotice::Job(id) => Self::from_job(rows, *id),
             FailureNotice::Slot { schedule, why, .. } => Self::from_slot(state, rows, schedule, why.to_string()),
             FailureNotice::Run { schedule, at, job } => {
                 let time = raftq_calendar::format_utc(*at).unwrap_or_default();
@@ -62,7 +62,7 @@ impl FailureReport {
 
                 // The report of another user's job has only its ID.
                 let owner = state.batch_owner(report.submitted_by.as_deref());
-                let failed = Self::from_job(state, rows, *job);
+                let failed = Self::from_job(rows, *job);
                 let own = failed.filter(|failed| state.batch_owner(failed.submitted_by.as_deref()) == owner);
                 let (error_line, output) = own.map(|failed| (failed.error_line, failed.output)).unwrap_or_default();
                 Some(Self { job: Some(*job), error_line, output, ..report })
@@ -79,7 +79,7 @@ impl FailureReport {
         Some(Self { submitted_by, schedule: Some(schedule.clone()), reason, ..Self::from_spec(&spec) })
     }
 
-    fn from_job(state: &State, rows: &dyn RowReader, id: JobId) -> Option<Self> {
+    fn from_job(rows: &dyn RowReader, id: JobId) -> Option<Self> {
         let spec = rows.read(keys::Spec(id))?.spec;
         let attempt = last_attempt(rows, id);
         let reason = attempt.as_deref().map_or_else(|| "no attempt was recorded".to_owned(), reason);
@@ -87,15 +87,7 @@ impl FailureReport {
         let error_line = error_line.map(|line| limits::truncate_text(&line, OUTPUT_BYTES_MAX).into_owned());
         let output = attempt.map(|attempt| output_tail(&attempt)).unwrap_or_default();
 
-        // Released notification commands can match these words in `RAFTQ_FAILED_REASON`.
-        let status = state.job(id).map_or("ended in error", |_| "buried");
-        Some(Self {
-            job: Some(id),
-            reason: format!("{status}: {reason}"),
-            error_line,
-            output,
-            ..Self::from_spec(&spec)
-        })
+        Some(Self { job: Some(id), reason: format!("failed: {reason}"), error_line, output, ..Self::from_spec(&spec) })
     }
 
     fn from_spec(spec: &Spec) -> Self {
@@ -130,7 +122,7 @@ impl FailureReport {
         }
     }
 
-    /// A summary such as `job 17 (backup): buried: exit code 1`. It becomes the reason of the notification job, so it
+    /// A summary such as `job 17 (backup): failed: exit code 1`. It becomes the reason of the notification job, so it
     /// is truncated to the maximum length of a reason.
     pub fn headline(&self) -> String {
         let name = self.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();

@@ -1,6 +1,6 @@
-//! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, kick, archive, priority, bury; DELETE /v1/jobs/{id}
+//! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, hold, unhold, archive, priority; DELETE /v1/jobs/{id}
 
-use raftq_api::{BuryRequest, CancelRequest, JobAnswer, Nothing, PriorityRequest, RetryRequest};
+use raftq_api::{CancelRequest, HoldRequest, JobAnswer, Nothing, PriorityRequest, RetryRequest};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,
@@ -9,6 +9,7 @@ use raftq_types::{
 
 use super::{
     action_response::{add_state, continued_workflows},
+    bulk,
     cascade::Cascade,
 };
 use crate::http::{
@@ -43,14 +44,19 @@ pub async fn cancel(JobPath(id): JobPath, WithBody(call, request): WithBody<Canc
 }
 
 pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {
-    let command = match request.from_step {
-        Some(step) => Command::RetryFrom { id, step },
-        None => Command::Kick { ids: vec![id] },
-    };
-    propose_for_job(&call, command).await
+    match request.from_step {
+        Some(step) => propose_for_job(&call, Command::RetryFrom { id, step }).await,
+        None => bulk::apply_to_job(&call, "retry", id).await,
+    }
 }
 
-pub async fn kick(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
+pub async fn unhold(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
+    let Nothing {} = call.decode_or_empty().await?;
+    bulk::apply_to_job(&call, "unhold", id).await
+}
+
+/// Serves the clients of 0.15.0, which have one request for both.
+pub async fn retry_or_unhold(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Kick { ids: vec![id] }).await
 }
@@ -67,7 +73,7 @@ pub async fn priority(
     propose_for_job(&call, Command::Priority { ids: vec![id], priority: request.priority.into() }).await
 }
 
-pub async fn bury(JobPath(id): JobPath, WithBody(call, request): WithBody<BuryRequest>) -> JsonResult<JobAnswer> {
+pub async fn hold(JobPath(id): JobPath, WithBody(call, request): WithBody<HoldRequest>) -> JsonResult<JobAnswer> {
     propose_for_job(&call, Command::Bury { ids: vec![id], reason: request.reason }).await
 }
 

@@ -1,19 +1,23 @@
 //! POST /v1/jobs/bulk: applies one action to many jobs, one chunk per call.
 //!
-//! `retry`, `unhold` and `kick` propose the same command, and differ in the jobs that they select. A `retry` by
-//! selection skips holds, and `unhold` lifts only holds. `kick` retries, and lifts holds only if the entire selection
-//! has nothing to retry.
+//! `retry` and `unhold` propose the same command, and differ in the jobs that they select: `retry` never lifts a hold,
+//! and `unhold` lifts only holds. The clients of 0.15.0 send `kick`, which retries, and lifts the holds of jobs that
+//! it names or of a selection that has nothing to retry.
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, NamedAnswer, Patch, decode_bulk};
+use raftq_api::{
+    BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, ErrorBody, JobAnswer, NamedAnswer, Patch, decode_bulk,
+};
 use raftq_core::query::group_names::Submitters;
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Command, IdempotencyKey},
+    error_code::ErrorCode,
     ids::{Index, JobId},
     refusal::Refusal,
 };
+use serde_json::{Map, json};
 use tokio::time::Instant;
 
 use super::{
@@ -103,6 +107,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     let mut selection = BulkSelection::parse(&call, &request, &verb, cursor).await?;
     if matches!(per_job, Some(PerJobAction::RetryFrom(_))) {
         selection.selection.default_to_failed_jobs();
+        selection.rejects_holds = false;
     }
 
     let is_named = selection.named.is_some();
@@ -122,6 +127,34 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
         return Ok(JsonResponse::json(&response).at_index(index));
     }
     Ok(JsonResponse::equivalent(&answer).at_index(index))
+}
+
+/// Serves the route of one job, for an action whose conditions only the selection checks.
+pub(super) async fn apply_to_job(call: &ApiRequest, verb: &str, id: JobId) -> JsonResult<JobAnswer> {
+    let select = Map::from_iter([("ids".to_owned(), json!([id]))]);
+    let request = BulkRequest {
+        act: BulkDo::Verb(verb.to_owned()),
+        select,
+        limit: None,
+        after: None,
+        dry_run: false,
+        list_ids: false,
+    };
+    let command = request.act.command(Vec::new())?;
+    call.leader_only().await?;
+    let cursor = BulkCursor::parse(&request, &command)?;
+    let selection = BulkSelection::parse(call, &request, &command, cursor).await?;
+    let bulk = BulkCall { call, request: &request, per_job: None, selection, cursor, proposals: 0 };
+    let BulkOutcome { index, mut results, .. } = bulk.run().await?;
+
+    match results.pop() {
+        Some(BulkResult { job: Some(mut job), changed: Some(changed), .. }) => {
+            add_state(call, &mut job).await;
+            Ok(JsonResponse::json(&JobAnswer::new(job, changed)).at_index(index))
+        }
+        Some(BulkResult { error: Some(error), .. }) if error.code != ErrorCode::NotFound => Err(ApiError::Http(error)),
+        _ => Err(call.job_not_found(id)),
+    }
 }
 
 fn decode_request(body: &[u8]) -> Result<(BulkRequest, Option<PerJobAction>), Refusal> {
@@ -192,6 +225,7 @@ impl BulkCall<'_> {
         }
 
         let unchanged = std::mem::take(&mut chunk.unchanged);
+        let rejected = std::mem::take(&mut chunk.rejected);
         let chain_starts = std::mem::take(&mut chunk.chain_starts);
         match &self.per_job {
             Some(action) => self.apply_per_job(chunk, action, &mut outcome).await?,
@@ -199,6 +233,7 @@ impl BulkCall<'_> {
         }
 
         outcome.add_unchanged(unchanged);
+        outcome.add_rejected(rejected);
         outcome.answer.dependents.sort_unstable();
         outcome.answer.dependents.dedup();
         if self.selection.selection.purpose == Purpose::Delete {
@@ -215,7 +250,8 @@ impl BulkCall<'_> {
         let mut forecast = Forecast::default();
 
         loop {
-            outcome.answer.matched += (chunk.chosen.len() + chunk.unchanged.len()) as u64;
+            outcome.answer.matched += (chunk.chosen.len() + chunk.unchanged.len() + chunk.rejected.len()) as u64;
+            chunk.rejected.iter().for_each(|(_, error)| forecast.add_rejection(error));
             self.predict(&chunk, &mut forecast).await?;
 
             let rest = chunk.next.map(|last| self.cursor.advanced_to(last));
@@ -329,6 +365,7 @@ impl BulkCall<'_> {
             changed = self.propose(chunk.chosen, None, round, outcome).await?;
             chunk.skipped.add_to_bulk(&mut outcome.answer);
             outcome.add_unchanged(chunk.unchanged);
+            outcome.add_rejected(chunk.rejected);
         }
         Ok(())
     }
@@ -373,7 +410,7 @@ impl BulkCall<'_> {
         let call = self.call;
         chosen.sort_unstable();
         let (ids, versions): (Vec<_>, Vec<_>) = chosen.into_iter().unzip();
-        let versions = if self.selection.selection.is_unconditional() { Vec::new() } else { versions };
+        let versions = if self.selection.is_unconditional() { Vec::new() } else { versions };
         let command = self.request.act.command(ids.clone())?;
         let cascade = Cascade::predict(call, &command).await?;
         let uncompensated = bulk_forecast::uncompensated_workflows(call, &command).await?;
@@ -415,6 +452,25 @@ impl BulkOutcome {
         self.answer.unchanged += jobs.len() as u64;
         self.results.extend(jobs.into_iter().map(|job| BulkResult::new(job.id, &Ok(job))));
     }
+
+    /// Like [`Self::add_unchanged`], for jobs that the selection has rejected.
+    fn add_rejected(&mut self, jobs: Vec<(JobId, ErrorBody)>) {
+        for (id, error) in jobs {
+            if self.results.iter().any(|result| result.id == id) {
+                continue;
+            }
+            self.answer.matched += 1;
+            count_rejection(&mut self.answer, id, &error);
+            self.results.push(BulkResult { id, ok: false, changed: None, job: None, error: Some(error) });
+        }
+    }
+}
+
+fn count_rejection(answer: &mut BulkAnswer, id: JobId, error: &ErrorBody) {
+    answer.refused += 1;
+    if answer.refusals.len() < REJECTIONS_MAX {
+        answer.refusals.push(BulkRefusal { id, code: error.code.to_string(), message: error.message.clone() });
+    }
 }
 
 /// Counts the results. If another round is allowed, returns the concurrently modified jobs without counting them.
@@ -433,14 +489,7 @@ fn tally_results(
             }
             Ok(brief) if brief.changed => answer.changed += 1,
             Ok(_) => answer.unchanged += 1,
-            Err(refusal) => {
-                answer.refused += 1;
-                if answer.refusals.len() < REJECTIONS_MAX {
-                    let code = refusal.code().to_owned();
-                    let message = ErrorBody::from(refusal).message;
-                    answer.refusals.push(BulkRefusal { id: *id, code, message });
-                }
-            }
+            Err(refusal) => count_rejection(answer, *id, &refusal.into()),
         }
 
         answer.matched += 1;

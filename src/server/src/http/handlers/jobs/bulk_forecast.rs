@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raftq_api::{BulkAnswer, ErrorBody};
 use raftq_core::DryRun;
 use raftq_raft::Consistency;
-use raftq_types::{command::Command, ids::JobId, refusal::Refusal};
+use raftq_types::{command::Command, ids::JobId};
 
 use super::cascade::Cascade;
 use crate::{
@@ -23,7 +23,7 @@ pub struct Forecast {
     accepted: Vec<JobId>,
     changed: u64,
     refused: u64,
-    first_refusal: Option<Refusal>,
+    first_rejection: Option<String>,
     abandoned_workflows: u64,
 }
 
@@ -46,8 +46,7 @@ impl Forecast {
             let prediction = match result {
                 Ok(prediction) => prediction,
                 Err(refusal) => {
-                    self.refused += 1;
-                    self.first_refusal.get_or_insert(refusal);
+                    self.add_rejection(&refusal.into());
                     continue;
                 }
             };
@@ -58,10 +57,15 @@ impl Forecast {
         Ok(())
     }
 
+    pub fn add_rejection(&mut self, error: &ErrorBody) {
+        self.refused += 1;
+        self.first_rejection.get_or_insert_with(|| error.message.clone());
+    }
+
     pub fn list_ids(&self, response: &mut BulkAnswer) {
         response.ids.clone_from(&self.accepted);
         response.ids.sort_unstable();
-        response.first_rejection = self.first_refusal.as_ref().map(|refusal| ErrorBody::from(refusal).message);
+        response.first_rejection.clone_from(&self.first_rejection);
     }
 
     /// Adds the totals to the response. `verb` is the action's command without any jobs, if it has one.

@@ -2,11 +2,12 @@
 
 use std::iter::successors;
 
-use raftq_api::{BulkRequest, endpoints::SkippedJobs};
+use raftq_api::{BulkRequest, ErrorBody, endpoints::SkippedJobs};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     applied::JobBrief,
     command::Command,
+    error_code::ErrorCode,
     ids::{Index, JobId},
     job::Job,
     limits::JOBS_PER_REQUEST_MAX,
@@ -35,6 +36,10 @@ pub struct BulkSelection {
     pub selection: Selection,
     /// Whether the call is the first of a `kick` by selection, which lifts holds if it finds nothing else to do.
     pub can_fall_back_to_holds: bool,
+    /// Whether the call is a retry, which rejects the jobs on hold among its IDs.
+    pub rejects_holds: bool,
+    /// Whether the request names its jobs with `ids`. With `among`, the rules of a selection still apply.
+    has_ids: bool,
 }
 
 /// The selected jobs of one call. The next chunk begins after `next`.
@@ -47,6 +52,8 @@ pub struct BulkChunk {
     pub chain_starts: Vec<JobId>,
     /// Additional jobs that match but are left unchanged.
     pub unchanged: Vec<JobBrief>,
+    /// The named jobs that need another action.
+    pub rejected: Vec<(JobId, ErrorBody)>,
     pub skipped: SkippedJobs,
     pub next: Option<JobId>,
 }
@@ -114,7 +121,19 @@ impl BulkSelection {
         }
 
         let can_fall_back_to_holds = request.act.verb() == Some("kick") && named.is_none() && request.after.is_none();
-        Ok(Self { named, selection, can_fall_back_to_holds })
+        let rejects_holds = request.act.verb() == Some("retry");
+        Ok(Self {
+            named,
+            selection,
+            can_fall_back_to_holds,
+            rejects_holds,
+            has_ids: request.select.contains_key("ids"),
+        })
+    }
+
+    /// Returns whether the action applies whatever has happened to the jobs since they were selected.
+    pub fn is_unconditional(&self) -> bool {
+        self.selection.is_unconditional() && !self.rejects_holds
     }
 
     pub async fn chunk(
@@ -241,6 +260,7 @@ impl BulkSelection {
         let view = call.view().await?;
         let selection = self.selection.clone();
         let is_named = self.named.is_some();
+        let tells_holds_apart = self.has_ids && (self.rejects_holds || selection.purpose == Purpose::Unhold);
 
         run_blocking(move || {
             let selector = &selection.selector;
@@ -248,13 +268,21 @@ impl BulkSelection {
 
             let mut chunk = BulkChunk { index: result.index, ..BulkChunk::default() };
             for (id, parts) in ids.into_iter().zip(result.value) {
+                let find_rejection =
+                    || if tells_holds_apart { reject_other_action(&view, &selection, id) } else { None };
                 let Some(mut parts) = selector.if_visible(&*result.rows, parts) else {
-                    if is_named {
+                    if let Some(error) = find_rejection() {
+                        chunk.rejected.push((id, error));
+                    } else if is_named {
                         chunk.chosen.extend(missing_job(&view, &selection, id));
                     }
                     continue;
                 };
                 if !selector.matches(&*result.rows, &mut parts) {
+                    continue;
+                }
+                if let Some(error) = find_rejection() {
+                    chunk.rejected.push((id, error));
                     continue;
                 }
 
@@ -293,7 +321,21 @@ fn missing_job(view: &StateView, selection: &Selection, id: JobId) -> Option<(Jo
     (needs_no_check || selection.selector.matches_all() && is_workflow_on_hold(view, id)).then_some((id, Index(0)))
 }
 
+/// Returns the error for a retry of a job on hold, or for an unhold of a failed job.
+fn reject_other_action(view: &StateView, selection: &Selection, id: JobId) -> Option<ErrorBody> {
+    let found = read::read_job(view, latest_job(view, id), &[]);
+    let job = &selection.selector.if_visible(&*found.rows, found.value)?.job;
+    let message = match selection.purpose {
+        Purpose::Retry if job.has_hold() => format!("cannot retry the job: it is on hold; use `raftq unhold {id}`"),
+        Purpose::Unhold if job.has_failed() => {
+            format!("cannot unhold the job: it has failed, and is not on hold; use `raftq retry {id}`")
+        }
+        _ => return None,
+    };
+    Some(ErrorBody::new(ErrorCode::Conflict.as_str(), message))
+}
+
 fn is_workflow_on_hold(view: &StateView, id: JobId) -> bool {
     let latest = latest_job(view, id);
-    latest != id && view.with_state(|reading| reading.state().job(latest).is_some_and(Job::is_on_hold))
+    latest != id && view.with_state(|reading| reading.state().job(latest).is_some_and(Job::has_hold))
 }

@@ -181,7 +181,7 @@ impl Selection {
     /// Decides what happens to a job that the selector matches.
     pub fn treatment(&self, rows: &dyn RowReader, job: &Job) -> Treatment {
         match self.purpose {
-            Purpose::Unhold if job.is_on_hold() => Treatment::Apply,
+            Purpose::Unhold if job.has_hold() => Treatment::Apply,
             Purpose::Unhold => Treatment::Ignore,
             _ if self.form == SelectionForm::Ids => Treatment::Apply,
 
@@ -275,7 +275,7 @@ impl Selection {
     fn retry_treatment(&self, rows: &dyn RowReader, job: &Job) -> Treatment {
         let reason = if read::is_superseded(rows, job) {
             SkipReason::Replaced
-        } else if job.is_on_hold() {
+        } else if job.has_hold() {
             SkipReason::OnHold
         } else if job.failure_owner().is_some() {
             SkipReason::Child
