@@ -363,6 +363,8 @@ rules! {
         commands_have_credentials,
         /// A keyed job records its key and its submitting directory, and a row without a key no longer records its tables.
         keys_have_directories,
+        /// The members of groups are indexed by their indexes and keys.
+        members_have_labels,
         /// Only a user or a schedule's run starts a batch, and only retention or a deletion ends one. Runs and users keep
         /// their batches apart, and a callback that could mean several sets of jobs is rejected.
         explicit_batches,

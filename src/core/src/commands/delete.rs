@@ -20,7 +20,7 @@ use crate::{
         budget::{Account, deletion_cost},
         view::RequestView,
     },
-    rows::{JobSpan, SubmittedSpec, keys},
+    rows::{JobSpan, SubmittedSpec, keys, search::SearchTerm},
 };
 
 pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
@@ -162,12 +162,14 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
     let job_with_id = |id: JobId| jobs[ids.partition_point(|other| *other < id)];
 
     let mut names = Vec::new();
+    let mut labels = Vec::new();
     let mut environments = Vec::new();
     let mut stream_files = Vec::new();
     let mut runs: Vec<&Job> = jobs.iter().copied().filter(|job| job.chain().is_some()).collect();
     let mut groups: BTreeMap<Arc<str>, Vec<&Job>> = BTreeMap::new();
     context.state.changes.read_each(context.rows, &ids, keys::Spec, |id, SubmittedSpec { spec, .. }| {
         names.extend(spec.name.clone().map(|name| (id, name)));
+        labels.push((id, SearchTerm::labels(&spec)));
         environments.extend(spec.environment);
         stream_files.extend(spec.stream_files().map(|file| keys::StreamFile(file, id)));
         runs.extend(spec.schedule.as_ref().map(|_| job_with_id(id)));
@@ -178,6 +180,9 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
 
     for (id, name) in &names {
         context.unindex_name(*id, Some(name));
+    }
+    for (id, labels) in labels {
+        context.unindex_labels(id, labels);
     }
     if context.state.rules().replacements_restart_output {
         stream_files.into_iter().for_each(|key| context.state.changes.delete(key));

@@ -16,7 +16,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{cardinality, environment},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files, unschedulable, view::RequestView},
-    rows::{GroupEntry, SubmittedSpec, keys},
+    rows::{GroupEntry, SubmittedSpec, keys, search::SearchTerm},
 };
 
 /// Whether an edit restates the job's needs, which resets the needs that were raised.
@@ -240,6 +240,12 @@ fn update_name_and_groups(context: &mut ApplyContext, id: JobId, old: &Spec, new
         context.unindex_name(id, old.name.as_deref());
         context.index_name(id, new.name.as_deref());
         context.report_name(id, new.name.as_deref());
+    }
+
+    let [old_labels, new_labels] = [old, new].map(SearchTerm::labels);
+    if old_labels != new_labels {
+        context.unindex_labels(id, old_labels);
+        context.index_labels(id, new_labels);
     }
 
     context.restart_idle_groups(new.groups.difference(&old.groups));

@@ -23,6 +23,28 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Indexes a job that is being submitted by its index and its key.
+    pub fn index_new_labels(&mut self, id: JobId, labels: Vec<SearchTerm>) {
+        let marker = (!labels.is_empty()).then(SearchTerm::labeled);
+        self.index_labels(id, labels.into_iter().chain(marker));
+    }
+
+    pub fn index_labels(&mut self, id: JobId, labels: impl IntoIterator<Item = SearchTerm>) {
+        if self.state.rules().members_have_labels {
+            for term in labels {
+                self.insert_term(id.into(), term);
+            }
+        }
+    }
+
+    pub fn unindex_labels(&mut self, id: JobId, labels: Vec<SearchTerm>) {
+        if self.state.rules().members_have_labels && !labels.is_empty() {
+            for term in labels.into_iter().chain([SearchTerm::labeled()]) {
+                self.remove_term(id.into(), term);
+            }
+        }
+    }
+
     /// Indexes a finished or archived job by queue and status.
     pub fn index_finished(&mut self, job: &Job) {
         let [_, added] = SearchTerm::for_finished_job(job).map(|term| self.insert_term(job.id.into(), term));

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use raftq_types::job::{Job, Status};
+use raftq_types::job::{Job, Spec, Status};
 
 use crate::rows::{JobSpan, RowChanges, RowReader, keys};
 
@@ -13,7 +13,7 @@ use crate::rows::{JobSpan, RowChanges, RowReader, keys};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SearchTerm {
     /// Live, finished and archived jobs with this name. Names are indexed at submission, because a finish would have to
-    /// read the spec.
+    /// read the spec. The labels of a group's members start with a control character, which no name has.
     Name(Arc<str>),
     /// Finished and archived jobs in this queue.
     Queue(Arc<str>),
@@ -31,6 +31,32 @@ impl Default for SearchTerm {
 }
 
 impl SearchTerm {
+    /// Neighboring indexes share a term, so that an array writes few rows.
+    pub const INDEXES_PER_TERM: i64 = 16;
+
+    /// Returns the term of the group members that have this index, or a neighboring one.
+    pub fn index(index: i64) -> Self {
+        Self::Name(format!("\u{1}i{}", index.div_euclid(Self::INDEXES_PER_TERM)).into())
+    }
+
+    /// Returns the term of the group members that have this key.
+    pub fn key(key: &str) -> Self {
+        Self::Name(format!("\u{1}k{key}").into())
+    }
+
+    /// Returns the term of the jobs that got labels at their submission. Jobs before the first of them can lack theirs.
+    pub fn labeled() -> Self {
+        Self::Name("\u{1}".into())
+    }
+
+    /// Returns the terms by which a job can be found among the members of its groups.
+    pub fn labels(spec: &Spec) -> Vec<Self> {
+        if spec.groups.is_empty() {
+            return Vec::new();
+        }
+        spec.index.map(Self::index).into_iter().chain(spec.key.as_ref().map(|key| Self::key(&key.name))).collect()
+    }
+
     /// Returns the terms that a job matches only while it is finished or archived.
     pub fn for_finished_job(job: &Job) -> [Self; 2] {
         let status = if job.archived { Self::Archived(job.status()) } else { Self::Finished(job.status()) };

@@ -18,7 +18,7 @@ use crate::{
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files},
     migrate::replay::source_tables,
-    rows::{FinishedPlace, GroupEntry, SubmittedSpec, keys},
+    rows::{FinishedPlace, GroupEntry, SubmittedSpec, keys, search::SearchTerm},
 };
 
 /// The result for each job, in request order.
@@ -125,6 +125,7 @@ fn index_spec(context: &mut ApplyContext, id: JobId, spec: &Spec) {
         context.state.changes.put(keys::Group(group.clone(), id), GroupEntry::Listed);
     }
     context.index_name(id, spec.name.as_deref());
+    context.index_new_labels(id, SearchTerm::labels(spec));
     context.report_name(id, spec.name.as_deref());
     context.record_run(id, spec);
 }

@@ -58,14 +58,17 @@ impl JobSelector {
         limit: usize,
         fields: &[Field],
     ) -> JobPage<JobId> {
-        let pinned =
-            read::query_and_pin(view, |state| (self.live_candidates(state, start), state.is_search_index_complete()));
+        let labels = self.labels();
+        let pinned = read::query_and_pin(view, |state| {
+            let live = if labels.is_some() { Candidates::default() } else { self.live_candidates(state, start) };
+            (live, state.is_search_index_complete())
+        });
         let WithRows { index, rows, value: (live, has_status_index) } = pinned;
 
         let mut search = IndexedSearch { selector: self, rows: &rows, start, limit, found: PageBuilder::new(start) };
         match (&self.unique, &self.group) {
             (Some(key), _) => search.add_finished_with_key(&key.as_str().into()),
-            (None, Some(group)) => search.add_finished_members(&group.as_str().into(), has_status_index),
+            (None, Some(group)) => search.add_members(&group.as_str().into(), labels, has_status_index),
             (None, None) => unreachable!("the selection has its own index"),
         }
         search.add_candidates(live);
@@ -75,6 +78,12 @@ impl JobSelector {
             add_wait_reasons(view, &mut jobs, fields);
         }
         JobPage { index, rows, jobs, next }
+    }
+
+    /// Returns terms of which each selected member has one, unless they are too many. They also cover the live members.
+    fn labels(&self) -> Option<Vec<SearchTerm>> {
+        let of_key = self.key.as_deref().map(|key| vec![SearchTerm::key(key)]);
+        of_key.or_else(|| self.indexes.as_ref()?.terms()).filter(|_| self.unique.is_none())
     }
 
     fn live_candidates(&self, state: &State, start: IdCursor) -> Candidates {
@@ -114,15 +123,22 @@ impl IndexedSearch<'_> {
         self.add_candidates(self.scan(|id| RowKey::Unique(key.clone(), id)));
     }
 
-    /// Also adds the live guests of the selected batches, whose own groups need not name the group.
-    fn add_finished_members(&mut self, group: &Arc<str>, has_status_index: bool) {
+    /// Adds the members with one of the labels, or else the finished members. Also adds the guests of the selected
+    /// batches, whose own groups need not name the group.
+    fn add_members(&mut self, group: &Arc<str>, labels: Option<Vec<SearchTerm>>, has_status_index: bool) {
         let selector = self.selector;
-        let members_from = |first: JobId| vec![Term::Group { name: group.clone(), first }];
+        let members_from = |first: JobId| vec![Term::Group { name: group.clone(), ids: first..JobId(u64::MAX) }];
 
         // The jobs of earlier batches need not be examined.
         let batch = selector.members.as_ref().filter(|members| members.scope == MemberScope::Batch);
         let first = batch.map_or(JobId(0), |members| members.batch.first);
-        if !has_status_index {
+        if let Some(labels) = labels {
+            let labeled = vec![vec![SearchTerm::labeled().into()]];
+            let first_labeled = index_search::for_each_match(self.rows, IdCursor::After(JobId(0)), labeled, |_| false);
+            let older = Term::Group { name: group.clone(), ids: JobId(0)..first_labeled.unwrap_or(JobId(u64::MAX)) };
+            let has_label = labels.into_iter().map(Term::from).chain([older]).collect();
+            self.add_matches(vec![has_label, members_from(JobId(0))]);
+        } else if !has_status_index {
             self.add_matches(vec![members_from(first)]);
         } else if selector.includes_finished() {
             self.add_matches(vec![members_from(first), selector.status_condition()]);

@@ -5,7 +5,7 @@
 //!
 //! Positions are ranks ([`IdCursor::rank`]), which ascend in both page directions.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use raftq_core::rows::{Row, RowKey, search::SearchTerm};
 use raftq_raft::PinnedRows;
@@ -24,10 +24,10 @@ pub(super) type Condition = Vec<Term>;
 /// A set of jobs that the rows list in the order of their IDs.
 pub(super) enum Term {
     Search(SearchTerm),
-    /// The jobs from ID `first` on whose own groups name this group.
+    /// The jobs with these IDs whose own groups name this group.
     Group {
         name: Arc<str>,
-        first: JobId,
+        ids: Range<JobId>,
     },
 }
 
@@ -50,9 +50,10 @@ impl Term {
                 let (from, to) = bounds(id_bitmap::span_and_bit(id).0);
                 (RowKey::Search(term.clone(), from), RowKey::Search(term.clone(), to))
             }
-            Self::Group { name, first } => {
+            Self::Group { name, ids } => {
                 let (from, to) = bounds(id.0);
-                let from = from.max(first.0).min(to);
+                let to = to.min(ids.end.0);
+                let from = from.max(ids.start.0).min(to);
                 (RowKey::Group(name.clone(), JobId(from)), RowKey::Group(name.clone(), JobId(to)))
             }
         }

@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use raftq_api::{Filter, Times, Words, statuses_meant};
+use raftq_core::rows::search::SearchTerm;
 use raftq_types::{
     ids::JobId,
     job::{JobState, Status},
@@ -13,6 +14,7 @@ use super::{JobSelector, MemberScope};
 
 /// Each job is compared with each range.
 const INDEX_RANGES_MAX: usize = 1_000;
+const SAMPLED_INDEXES_MAX: usize = 200;
 
 /// The conditions as text. A listing's query string and `select` of a bulk call have the same names.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
@@ -109,6 +111,15 @@ impl IndexSet {
         let expected = format!("expected 1 to {INDEX_RANGES_MAX} indexes or ascending ranges, such as 1-5,7,10-50:10");
         let ranges = ranges.filter(|ranges| (1..=INDEX_RANGES_MAX).contains(&ranges.len()));
         ranges.map(Self).ok_or_else(|| Refusal::invalid("index", expected))
+    }
+
+    /// Returns the search terms that cover these indexes, unless a scan is cheaper.
+    pub fn terms(&self) -> Option<Vec<SearchTerm>> {
+        let stride = SearchTerm::INDEXES_PER_TERM as usize;
+        let samples = self.0.iter().flat_map(|(range, _)| range.clone().step_by(stride).chain([*range.end()]));
+        let samples: Vec<i64> = samples.take(SAMPLED_INDEXES_MAX + 1).collect();
+        let terms: BTreeSet<_> = samples.iter().copied().map(SearchTerm::index).collect();
+        (samples.len() <= SAMPLED_INDEXES_MAX).then(|| terms.into_iter().collect())
     }
 
     pub fn contains(&self, index: i64) -> bool {
