@@ -146,8 +146,9 @@ pub use messages::why::{RootCauseView, WhyResponse};
 #[doc(hidden)]
 pub use messages::workers::eviction_advice;
 pub use messages::workers::{
-    EvictRequest, EvictResponse, GpuView, UnhealthyView, UploadResponse, WorkerListResponse, WorkerPauseResponse,
-    WorkerRegisteredResponse, WorkerRemovedResponse, WorkerResourcesView, WorkerType, WorkerView,
+    ChunkUploadRequest, ChunkUploadResponse, EvictRequest, EvictResponse, GpuView, UnhealthyView, UploadResponse,
+    UploadedChunk, WorkerListResponse, WorkerPauseResponse, WorkerRegisteredResponse, WorkerRemovedResponse,
+    WorkerResourcesView, WorkerType, WorkerView,
 };
 #[doc(hidden)]
 pub use messages::workflow_summary::{

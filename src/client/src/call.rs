@@ -64,7 +64,6 @@ pub struct Call {
     range: Option<String>,
     member: Option<u64>,
     pub(super) media_type: &'static str,
-    is_new: bool,
 }
 
 /// The headers that one attempt adds to a call.
@@ -98,7 +97,6 @@ impl Call {
             range: None,
             member: None,
             media_type: "application/json",
-            is_new: false,
         }
     }
 
@@ -162,11 +160,6 @@ impl Call {
         Self { credential_key: Some(raftq_common::token::format_public_key(key)), switches_user, ..self }
     }
 
-    /// Retries on other nodes if a node does not know the path, because some nodes are older during an upgrade.
-    pub fn of_new_versions(self) -> Self {
-        Self { is_new: true, ..self }
-    }
-
     /// Names the running job that sends this submission, so that the callbacks of its batch wait for the new members.
     pub fn sent_by_job(self, id: Option<u64>) -> Self {
         Self { parent_job: id, ..self }
@@ -223,10 +216,6 @@ impl Call {
 
     pub(super) fn is_membership_change(&self) -> bool {
         self.path.starts_with(ShowCluster::ROUTE.path)
-    }
-
-    pub(super) fn is_new(&self) -> bool {
-        self.is_new
     }
 
     pub fn deadline(&self) -> Instant {

@@ -20,7 +20,7 @@
 //! | To | Use |
 //! |---|---|
 //! | Choose the idempotency key | `with_key` or `without_key`. By default, a write gets a generated key. |
-//! | Set another option of [`Call`] | `map_call(Call::of_new_versions)` |
+//! | Set another option of [`Call`] | `map_call(Call::keeping_jobs)` |
 //! | Call one specific node | `client.for_node(address, timeout)?.endpoint(…)` |
 //! | Send JSON that is already encoded, or bytes | `encoded_body` or `bytes` |
 //! | Read the headers, or ignore the body | `send_raw` |

@@ -159,7 +159,7 @@ pub(super) fn is_from_log(call: &Call, refused: &ErrorBody) -> bool {
 }
 
 /// Returns whether the node does not know the path. A `not_found` error for a missing resource has details.
-pub(super) fn is_unknown_route(refused: &ErrorBody) -> bool {
+fn is_unknown_route(refused: &ErrorBody) -> bool {
     refused.code == ErrorCode::NotFound && refused.details.is_empty()
 }
 

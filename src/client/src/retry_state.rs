@@ -123,7 +123,7 @@ impl<'a> RetryState<'a> {
         if has_failed {
             self.node_failure = Some(refused.clone());
         }
-        let is_doubtful = has_ended || has_failed || self.call.is_new() && retry::is_unknown_route(refused);
+        let is_doubtful = has_ended || has_failed;
         self.doubted += usize::from(is_doubtful);
         is_doubtful && self.doubted < self.shared.nodes.count()
     }

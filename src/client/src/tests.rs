@@ -308,24 +308,6 @@ async fn token_expiry_is_reported_only_if_all_nodes_agree() {
 }
 
 #[tokio::test]
-async fn path_unknown_to_old_node_is_retried_on_others() {
-    let unknown = || ScriptedReply::Respond(404, refusal("not_found"));
-    let put = || Call::put_bytes("/v1/jobs/17/output/stdout", "text".into(), Instant::now() + LATER).of_new_versions();
-
-    let old = MockNode::start([unknown()]).await;
-    let new = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
-    client(&[&old, &new]).call(put()).await.expect("one knows it");
-    assert_eq!(old.received_requests()[0].body, new.received_requests()[0].body);
-
-    let old = MockNode::start([unknown()]).await;
-    let older = MockNode::start([unknown()]).await;
-    let error = client(&[&old, &older]).call(put()).await.expect_err("none knows it");
-    assert_eq!(error.code(), Some("not_found"));
-    assert_eq!(old.received_requests().len(), 1);
-    assert_eq!(older.received_requests().len(), 1);
-}
-
-#[tokio::test]
 async fn detached_client_failover_does_not_affect_original() {
     let answer = || ScriptedReply::Respond(200, json!({}));
     let first = MockNode::start([ScriptedReply::Hang, answer()]).await;

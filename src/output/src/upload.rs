@@ -126,7 +126,7 @@ impl OutputStore {
     }
 
     /// Reads the next non-empty piece at or after `from`.
-    async fn next_chunk(self: &Arc<Self>, attempt: AttemptId, stream: Stream, from: u64) -> Option<OutputChunk> {
+    pub async fn next_chunk(self: &Arc<Self>, attempt: AttemptId, stream: Stream, from: u64) -> Option<OutputChunk> {
         let read_task =
             self.run_blocking(IoClass::Read, move |outputs| outputs.read(attempt, stream, from, CHUNK_BYTES));
         let chunk = read_task.await.ok()??;

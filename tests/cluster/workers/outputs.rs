@@ -394,3 +394,19 @@ fn worker_that_loses_output_is_counted() {
     let is_counted = || session.get("/metrics").text.contains("raftq_workers_losing_output 1\n");
     eventually("the metrics tell it", SOON, || is_counted().then_some(()));
 }
+
+#[test]
+fn lines_of_running_commands_share_requests() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "far");
+    let _worker = Process::start(&cluster, "worker", &["worker", "-q", "far", "--slots", "3", "--lease", "4s"]);
+    let line = "seq 100; seq 50 >&2; sleep 600";
+    let ids = session.submit_each(&vec![json!({ "queue": "far", "shell": line, "needs": { "cores": 0.1 } }); 3]);
+
+    let length = (seq_output(100).len() + seq_output(50).len()) as u64;
+    let are_stored = || ids.iter().all(|id| stored_bytes(cluster.node(1), *id) == length);
+    eventually("the node has both streams", SOON, || are_stored().then_some(()));
+
+    let metrics = session.get("/metrics").text;
+    assert!(metrics.contains("/v1/output\"") && !metrics.contains("/output/std"), "{metrics}");
+}

@@ -174,7 +174,9 @@ endpoints! {
         ListGroups = Get "/groups", ReadCluster, query: queries::GroupListQuery => api::GroupListResponse;
 
         /// Returns a group's progress and outcome.
-        ShowGroup(String) = Get "/groups/{name}", ReadCluster, query: queries::GroupQuery => api::GroupView;
+        ///
+        /// A token without the role `read` sees only its user's batches.
+        ShowGroup(String) = Get "/groups/{name}", ReadJobs, query: queries::GroupQuery => api::GroupView;
 
         /// Ends a group's batch.
         ///
@@ -220,6 +222,12 @@ endpoints! {
         #[openapi(shared_headers(&["timeout"]))]
         KeepStderr(JobId) = Put "/jobs/{id}/output/stderr", Work,
             query: queries::UploadQuery, optional_body: bodies::OctetStream => api::UploadResponse;
+
+        /// Uploads short chunks of many running commands' output.
+        ///
+        /// Each chunk is stored like an upload to its own stream.
+        #[openapi(shared_headers(&["timeout"]))]
+        KeepChunks = Post "/output", Work, body: api::ChunkUploadRequest => api::ChunkUploadResponse;
 
         /// Claims jobs for a worker, optionally waiting until a job is available.
         ///

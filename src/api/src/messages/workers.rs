@@ -191,6 +191,45 @@ pub struct WorkerRemovedResponse {
     pub removed: bool,
 }
 
+/// Chunks of several output streams.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ChunkUploadRequest {
+    /// At most 1,000 chunks.
+    pub chunks: Vec<UploadedChunk>,
+}
+
+/// A part of a running command's output.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct UploadedChunk {
+    /// The job ID.
+    pub job: JobId,
+    /// The lease under which the command runs.
+    pub lease: u64,
+    /// Whether the chunk is of standard error, instead of standard output.
+    pub stderr: bool,
+    /// The offset of the first byte.
+    pub from: u64,
+    /// The bytes.
+    pub data: crate::Body,
+}
+
+/// The progress of several output uploads.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ChunkUploadResponse {
+    /// For each chunk, the offset that the node expects next. Null means a rejection, whose cause an upload to the
+    /// chunk's own stream returns.
+    pub next: Vec<Option<u64>>,
+}
+
+impl ChunkUploadRequest {
+    pub const CHUNKS_MAX: usize = 1_000;
+}
+
 /// The progress of an output upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Kept"))]

@@ -94,6 +94,7 @@ fn worker_routes(router: GuardedRouter) -> GuardedRouter {
     router
         .route::<api::KeepStdout, _>(output_upload::stdout)
         .route::<api::KeepStderr, _>(output_upload::stderr)
+        .route::<api::KeepChunks, _>(output_upload::chunks)
         .route::<api::ReplaySteps, _>(replay::replay)
         .route::<api::ListInputs, _>(results::inputs)
         .route::<api::WithdrawOffers, _>(workers::claim::withdraw)

@@ -2,12 +2,16 @@
 //! local files until a node has all of it, so a broken connection loses nothing. Each response contains the node's
 //! offset, which lets the upload restart on a different node.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use super::config::WorkerContext;
 use raftq_api::{
-    ErrorBody, UploadResponse,
-    endpoints::{KeepStderr, KeepStdout, UploadQuery},
+    Body, ChunkUploadRequest, ErrorBody, UploadResponse, UploadedChunk,
+    endpoints::{KeepChunks, KeepStderr, KeepStdout, UploadQuery},
 };
 use raftq_client::{Client, ClientError};
 use raftq_common::clock::Clock;
@@ -19,8 +23,8 @@ use tokio::time::Instant;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before retrying a failed upload.
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// The retry delay if the cluster's version does not accept output. The cluster may be upgraded later.
-const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
+/// Longer chunks fill a request of their own. With this limit, the shared request stays below the limit for bodies.
+const SHARED_CHUNK_BYTES_MAX: usize = 8 << 10;
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one chunk before trying another node. A link with 30 KB per second is fast enough.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -54,7 +58,8 @@ impl<'a> OutputUploader<'a> {
                 }
                 Err(error) => {
                     self.enforce_limits().await;
-                    self.handle_error(&error)
+                    self.report_problem(&error);
+                    RETRY_DELAY
                 }
             };
             self.report_evictions();
@@ -68,11 +73,6 @@ impl<'a> OutputUploader<'a> {
         self.report_evictions();
         while self.outputs.attempt_count() > 0 {
             let sent = tokio::time::timeout_at(deadline, self.send_all()).await;
-            if let Ok(Err(ClientError::Refused(error))) = &sent
-                && is_unsupported(error)
-            {
-                return;
-            }
             if !matches!(sent, Ok(Ok(()))) {
                 self.context.observer.note("cannot upload the remaining output of some commands: timed out");
                 return;
@@ -90,6 +90,7 @@ impl<'a> OutputUploader<'a> {
         }
 
         self.client.copy_nodes_from(self.context.client);
+        let runs = self.send_short_chunks(runs).await?;
         for (run, is_open) in starting_after(runs, self.last_tried) {
             self.last_tried = Some(run);
             match self.send(run, is_open).await {
@@ -99,6 +100,47 @@ impl<'a> OutputUploader<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Sends the few new lines of all running commands in one request. Returns the runs that need their own requests,
+    /// in order.
+    async fn send_short_chunks(&mut self, runs: Vec<(AttemptId, bool)>) -> Result<Vec<(AttemptId, bool)>, ClientError> {
+        let (open, closed): (Vec<_>, Vec<_>) = runs.into_iter().partition(|(_, is_open)| *is_open);
+        let mut others = BTreeSet::from_iter(closed);
+
+        let mut streams = Vec::new();
+        let mut chunks = Vec::new();
+        for (run, stream) in open.into_iter().flat_map(|(run, _)| Stream::BOTH.map(|stream| (run, stream))) {
+            let from = self.next.entry(run).or_default()[stream as usize];
+            let Some(chunk) = self.outputs.next_chunk(run, stream, from).await else { continue };
+
+            let is_short = chunk.begins == from && chunk.bytes.len() <= SHARED_CHUNK_BYTES_MAX;
+            if is_short && chunks.len() < ChunkUploadRequest::CHUNKS_MAX {
+                let data = Body::Binary(chunk.bytes.into());
+                chunks.push(UploadedChunk {
+                    job: run.job,
+                    lease: run.lease.0,
+                    stderr: stream == Stream::Stderr,
+                    from,
+                    data,
+                });
+                streams.push((run, stream));
+            } else {
+                others.insert((run, true));
+            }
+        }
+
+        if !chunks.is_empty() {
+            let call = self.client.endpoint(KeepChunks).body(&ChunkUploadRequest { chunks }).without_key();
+            let response = call.deadline(Instant::now() + SEND_TIMEOUT).send().await?;
+            for ((run, stream), next) in streams.into_iter().zip(response.next) {
+                match next {
+                    Some(next) => self.next.entry(run).or_default()[stream as usize] = next,
+                    None => _ = others.insert((run, true)),
+                }
+            }
+        }
+        Ok(others.into_iter().collect())
     }
 
     /// Applies the limits of the store while no node accepts output.
@@ -136,19 +178,12 @@ impl<'a> OutputUploader<'a> {
         drop(self.outputs.run_blocking(IoClass::Write, move |outputs| outputs.remove_attempt(run)).await);
     }
 
-    fn handle_error(&mut self, error: &ClientError) -> Duration {
-        if let ClientError::Refused(error) = error
-            && is_unsupported(error)
-        {
-            return UNSUPPORTED_RETRY_DELAY;
-        }
-
+    fn report_problem(&mut self, error: &ClientError) {
         let problem = format!("cannot upload command output, so it is buffered on this machine: {error}");
         if self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);
             self.problem = Some(problem);
         }
-        RETRY_DELAY
     }
 }
 
@@ -174,16 +209,11 @@ async fn upload_chunk(client: &Client, chunk: UploadChunk) -> Result<u64, Client
             client.endpoint(KeepStderr(run.job)).query(&query).bytes(bytes).deadline(deadline).into_call()
         }
     };
-    Ok(client.call(call?.of_new_versions()).await?.json::<UploadResponse>()?.next)
+    Ok(client.call(call?).await?.json::<UploadResponse>()?.next)
 }
 
 fn is_gone(error: &ErrorBody) -> bool {
     error.code == ErrorCode::StaleLease || error.code == ErrorCode::NotFound && !error.details.is_empty()
-}
-
-/// Returns whether the cluster's version does not accept output. `not_found` without details means an unknown route.
-fn is_unsupported(error: &ErrorBody) -> bool {
-    error.code == ErrorCode::NotFound && error.details.is_empty()
 }
 
 #[cfg(test)]
@@ -202,16 +232,15 @@ mod tests {
     }
 
     #[test]
-    fn output_is_dropped_for_missing_job_but_not_for_old_node() {
+    fn output_is_dropped_only_for_missing_job_or_lease() {
         let refusal = |code| ErrorBody::new(code, "as refused");
-        for (error, gone, unknown) in [
-            (refusal("stale_lease"), true, false),
-            (refusal("not_found").with("id", 17), true, false),
-            (refusal("not_found"), false, true),
-            (refusal("busy"), false, false),
+        for (error, gone) in [
+            (refusal("stale_lease"), true),
+            (refusal("not_found").with("id", 17), true),
+            (refusal("not_found"), false),
+            (refusal("busy"), false),
         ] {
             assert_eq!(is_gone(&error), gone, "{error:?}");
-            assert_eq!(is_unsupported(&error), unknown, "{error:?}");
         }
     }
 }

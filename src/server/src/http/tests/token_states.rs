@@ -19,6 +19,7 @@ const WORKER_REQUESTS: &[(&str, &str, &str, bool)] = &[
     ("PUT", "/v1/jobs/{id}/output/stdout", "", true),
     ("PUT", "/v1/jobs/{id}/output/stderr", "", true),
     ("GET", "/v1/jobs/{id}/replay", "", true),
+    ("POST", "/v1/output", r#"{"chunks":[]}"#, true),
     ("GET", "/v1/jobs/{id}/inputs", "", true),
     ("GET", "/v1/workers/{id}/stops", "", true),
     ("DELETE", "/v1/workers/{id}/offers", "", true),

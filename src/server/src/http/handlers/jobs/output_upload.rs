@@ -1,7 +1,10 @@
-//! PUT /v1/jobs/{id}/output/stdout and /stderr: uploads a worker's output that does not fit in the job's record. The
+//! The uploads of a worker's output that does not fit in the job's record. The
 //! node that receives the request stores the output, whether or not that node is the leader.
 
-use raftq_api::{ErrorBody, Field, UploadResponse, endpoints::UploadQuery};
+use raftq_api::{
+    Body, ChunkUploadRequest, ChunkUploadResponse, ErrorBody, Field, UploadResponse, UploadedChunk,
+    endpoints::UploadQuery,
+};
 use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_output::{AttemptId, ChunkOrigin, StoreError, Stream, UploadChunk};
 use raftq_raft::{Consistency, StateView};
@@ -9,6 +12,7 @@ use raftq_types::{
     access::denial::Denial,
     error_code::ErrorCode,
     ids::{JobId, LeaseId},
+    limits,
 };
 
 use crate::{
@@ -16,6 +20,7 @@ use crate::{
         error::ApiError,
         request::{
             ApiRequest, UploadRequest,
+            body::WithBody,
             params::{JobPath, QueryParams},
             response::{JsonResponse, JsonResult},
         },
@@ -34,7 +39,7 @@ pub async fn stdout(
     QueryParams(params): QueryParams<UploadQuery>,
     call: UploadRequest,
 ) -> JsonResult<UploadResponse> {
-    store_chunk(path.0, Stream::Stdout, params, call.0).await
+    store_body(path.0, Stream::Stdout, params, &call.0).await
 }
 
 pub async fn stderr(
@@ -42,30 +47,55 @@ pub async fn stderr(
     QueryParams(params): QueryParams<UploadQuery>,
     call: UploadRequest,
 ) -> JsonResult<UploadResponse> {
-    store_chunk(path.0, Stream::Stderr, params, call.0).await
+    store_body(path.0, Stream::Stderr, params, &call.0).await
 }
 
-/// Stores a piece and responds with the offset of the first byte that this node is missing. The worker resumes from
+pub async fn chunks(WithBody(call, request): WithBody<ChunkUploadRequest>) -> JsonResult<ChunkUploadResponse> {
+    limits::check_count("chunks", request.chunks.len(), ChunkUploadRequest::CHUNKS_MAX)?;
+
+    let mut next = Vec::new();
+    for UploadedChunk { job, lease, stderr, from, data } in request.chunks {
+        let chunk = UploadChunk {
+            run: AttemptId { job, lease: LeaseId(lease) },
+            stream: if stderr { Stream::Stderr } else { Stream::Stdout },
+            from,
+            skip: false,
+            last: false,
+            bytes: match data {
+                Body::Text(text) => text.into_string().into(),
+                Body::Binary(bytes) => bytes.into(),
+            },
+        };
+        let is_holder = check_lease_holder(&call, chunk.run).await.is_ok();
+        next.push(if is_holder { Some(store_chunk(chunk, &call).await?) } else { None });
+    }
+    Ok(JsonResponse::json(&ChunkUploadResponse { next }))
+}
+
+async fn store_body(job: JobId, stream: Stream, params: UploadQuery, call: &ApiRequest) -> JsonResult<UploadResponse> {
+    let UploadQuery { lease, from, skip, last } = params;
+    let run = AttemptId { job, lease: LeaseId(lease) };
+    check_lease_holder(call, run).await?;
+    let next = store_chunk(UploadChunk { run, stream, from, skip, last, bytes: call.body.clone() }, call).await?;
+    Ok(JsonResponse::json(&UploadResponse { next }))
+}
+
+/// Stores a piece and returns the offset of the first byte that this node is missing. The worker resumes from
 /// that offset, regardless of what it has sent to other nodes.
-async fn store_chunk(job: JobId, stream: Stream, params: UploadQuery, call: ApiRequest) -> JsonResult<UploadResponse> {
-    let attempt_id = AttemptId { job, lease: LeaseId(params.lease) };
-    check_lease_holder(&call, attempt_id).await?;
-    let UploadQuery { from, skip, last, .. } = params;
-    if from > OFFSET_MAX {
+async fn store_chunk(chunk: UploadChunk, call: &ApiRequest) -> Result<u64, ApiError> {
+    let job = chunk.run.job;
+    if chunk.from > OFFSET_MAX {
         return Err(ApiError::Http(
             ErrorBody::new(ErrorCode::Invalid.as_str(), "no stream is as long as that").with("field", "from"),
         ));
     }
 
-    let chunk = UploadChunk { run: attempt_id, stream, from, skip, last, bytes: call.body.clone() };
     let outputs = call.http.node.outputs();
-    let next =
-        outputs.local_store().receive(chunk, ChunkOrigin::Worker).await.map_err(|StoreError { error, .. }| {
-            tracing::warn!(%job, %error, "cannot store the output of a worker");
-            // The worker then tries another node, which may have space.
-            ApiError::new(ErrorCode::Busy, format!("this node keeps no output for now: {error}"))
-        })?;
-    Ok(JsonResponse::json(&UploadResponse { next }))
+    outputs.local_store().receive(chunk, ChunkOrigin::Worker).await.map_err(|StoreError { error, .. }| {
+        tracing::warn!(%job, %error, "cannot store the output of a worker");
+        // The worker then tries another node, which may have space.
+        ApiError::new(ErrorCode::Busy, format!("this node keeps no output for now: {error}"))
+    })
 }
 
 /// Checks that the client is the lease holder, since only the holder can upload output. This node may not have applied
