@@ -17,6 +17,7 @@ use crate::harness::{
 const SCRIPT: &str = r#"set -e
 raftq submit -q inner -g part-$RAFTQ_JOB_ID --key one --shell 'echo 20 > $RAFTQ_RESULT_FILE' >/dev/null
 raftq wait -g part-$RAFTQ_JOB_ID >/dev/null
+raftq group show part-$RAFTQ_JOB_ID >/dev/null
 raftq submit -q inner -d group:part-$RAFTQ_JOB_ID:succeeded --follow -- raftq inputs
 raftq auth --json
 stat -c 'mode %a owner %U' "$RAFTQ_JOB_TOKEN_FILE"

@@ -5,6 +5,7 @@ use std::{collections::VecDeque, sync::Arc};
 use raftq_api::{GroupCountsView, GroupListResponse, GroupView, StatusName};
 use raftq_core::{
     State,
+    query::group_names::NamedGroup,
     rows::{RowReader, batches::SUBMISSION_GROUP_PREFIX},
 };
 use raftq_types::ids::{JobId, WallMs};
@@ -47,8 +48,16 @@ impl GroupReader<'_> {
     /// Returns a member that keeps the group from settling. An unsettled group can lack one, for example if it was last
     /// used before batches existed.
     pub fn active_member(&self, state: &State, rows: &dyn RowReader, name: &str) -> Option<JobId> {
-        let members = state.named_group(rows, name, self.user, self.sender).members(state, rows);
+        let members = self.visible_group(state, rows, name)?.members(state, rows);
         state.active_member(members.batches(), |queue| self.scope.is_none_or(|scope| scope.includes_queue(queue)))
+    }
+
+    /// The counts cannot tell a batch's submitters apart, so a token for a user's own jobs needs the user's own batch.
+    fn visible_group(&self, state: &State, rows: &dyn RowReader, name: &str) -> Option<NamedGroup> {
+        let mut named = state.named_group(rows, name, self.user, self.sender);
+        let Some(user) = self.scope.and_then(ReadScope::only_user) else { return Some(named) };
+        named.batches.retain(|batch| *batch.owner == *state.batch_owner(Some(user)));
+        (!named.batches.is_empty()).then_some(named)
     }
 
     fn describe_if(
@@ -59,7 +68,7 @@ impl GroupReader<'_> {
         has_enough_live_jobs: impl Fn(u64) -> bool,
     ) -> Option<GroupView> {
         let in_scope = |queue: &str| self.scope.is_none_or(|scope| scope.includes_queue(queue));
-        let summary = state.summarize_group(rows, &state.named_group(rows, name, self.user, self.sender), in_scope)?;
+        let summary = state.summarize_group(rows, &self.visible_group(state, rows, name)?, in_scope)?;
         let counts = Some(summary.counts).filter(|counts| has_enough_live_jobs(counts.live()))?;
 
         let view = GroupCountsView {

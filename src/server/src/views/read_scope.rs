@@ -39,6 +39,11 @@ impl ReadScope {
         self.is_required
     }
 
+    /// Returns the user, if the token can read no other user's jobs.
+    pub fn only_user(&self) -> Option<&str> {
+        self.only_own.then_some(&self.user)
+    }
+
     pub fn includes_queue(&self, queue: &str) -> bool {
         self.token.reaches(queue)
     }

@@ -1,12 +1,7 @@
 //! `raftq wait --group`. The cluster decides the group's outcome, so the exit code and the totals do not depend on when
 //! the wait starts. The members are read only to report them individually.
 
-use std::collections::BTreeSet;
-
-use raftq_api::{
-    Field, GroupView, JobId, JobState, JobStatus, StatusName,
-    endpoints::{ListGroupResults, PageQuery, ShowGroup},
-};
+use raftq_api::{GroupView, JobState, JobStatus, StatusName, endpoints::ShowGroup};
 use raftq_types::{error_code::ErrorCode, job::Status};
 
 use crate::{
@@ -20,14 +15,7 @@ use crate::{
 
 /// Waits for the group `name`. `selection` has no IDs or states, but can select a part of the group.
 pub async fn wait_for_group(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
-    let group = match read_group(context, name).await {
-        // The totals include every user's jobs, so a token that can read only its own jobs has no access to them.
-        Err(failure) if failure.rejection().is_some_and(|error| error.code == ErrorCode::Forbidden) => {
-            return wait_without_totals(context, name, selection).await;
-        }
-        response => response?,
-    };
-    let Some(group) = group else {
+    let Some(group) = read_group(context, name).await? else {
         return Err(lookup::not_found(format!("group `{name}` has no batch to wait for")));
     };
 
@@ -55,35 +43,6 @@ pub async fn wait_for_group(context: &CliContext, name: &str, selection: &Select
         context.output.note(&describe_totals(&group));
     }
     Ok(ExitKind::ok_if(group.outcome == Some(StatusName(Status::Success))))
-}
-
-/// Waits for the visible members, and derives the outcome from them.
-async fn wait_without_totals(context: &CliContext, name: &str, selection: &SelectorArgs) -> CliResult {
-    let batch = selection.with_members(Members::Batch);
-
-    let unsuccessful = batch.with_statuses(&[&JobStatus::LIVE[..], &[JobStatus::Error, JobStatus::Canceled]].concat());
-    let mut members = resolve_selector::read_jobs(context, &unsuccessful, &[Field::Id, Field::Status]).await?;
-
-    // A callback that was not needed is canceled too, but it is not among the results.
-    if members.iter().any(|job| job.status == JobStatus::Canceled) {
-        let counted = result_ids(context, name).await?;
-        members.retain(|job| job.status != JobStatus::Canceled || counted.contains(&job.id));
-    }
-    wait_for_selected(context, &members.iter().map(|job| job.id.0).collect::<Vec<_>>()).await
-}
-
-async fn result_ids(context: &CliContext, name: &str) -> Result<BTreeSet<JobId>, CliError> {
-    let mut ids = BTreeSet::new();
-    let mut query = PageQuery { limit: None, after: None };
-    loop {
-        let page = context.request(ListGroupResults(name.to_owned())).query(&query).send().await?;
-        ids.extend(page.results.iter().map(|result| result.id));
-
-        query.after = page.next;
-        if query.after.is_none() {
-            return Ok(ids);
-        }
-    }
 }
 
 /// Waits for `ids`, and then for the members that were submitted or retried in the meantime.

@@ -1,6 +1,4 @@
 //! The routes under /v1/groups that show the progress of job groups, and that change their batches.
-//!
-//! The counts can include several users' jobs, so reading them requires the role that can read every user's jobs.
 
 use std::{sync::Arc, time::Duration};
 
