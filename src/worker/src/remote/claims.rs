@@ -19,8 +19,6 @@ use super::{CLAIM_TIMEOUT, RemoteWorker, predecessors, starts::ClaimTerms};
 
 /// How long an offer stays open.
 const OFFER_WAIT: Duration = Duration::from_secs(20);
-/// How long a worker waits for a job before `--exit-when-idle` takes effect.
-const SHORT_WAIT: Duration = Duration::from_secs(3);
 /// The client retries a claim with its full wait, so an offer that is this late is withdrawn.
 const OVERDUE_AFTER: Duration = Duration::from_secs(1);
 /// A withdrawal can overtake its claim, and is therefore repeated until the claim returns.
@@ -86,9 +84,8 @@ impl RemoteWorker<'_> {
         if !self.has_connected {
             return Duration::ZERO;
         }
-        let until_idle_exit = (self.config.exit_when_idle && self.holder.table().is_idle()).then(|| {
-            self.config.idle_time.map_or(SHORT_WAIT, |idle_time| idle_time.saturating_sub(self.last_exit_at.elapsed()))
-        });
+        let until_idle_exit = (self.config.exit_when_idle && self.holder.table().is_idle())
+            .then(|| self.config.idle_time.unwrap_or_default().saturating_sub(self.last_exit_at.elapsed()));
         [until_idle_exit, self.lifetime.longest_wait(now)].into_iter().flatten().fold(OFFER_WAIT, Duration::min)
     }
 

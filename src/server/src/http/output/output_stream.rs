@@ -174,7 +174,9 @@ impl OutputReader {
     /// Returns whether only a file can supply the missing bytes, or the original bytes of an inexact record.
     fn needs_more_file_data(&self, extent: Extent, from: u64) -> bool {
         let awaits_files = self.texts.source == RecordedText::Omitted && (self.holder.is_none() || extent.is_open);
-        awaits_files || extent.begins > from || (self.texts.is_lossy && extent.file_end < extent.end)
+        // A complete file never gains the bytes that it has dropped.
+        let is_complete = !extent.is_open && self.texts.total == Some(extent.file_end);
+        awaits_files || (extent.begins > from && !is_complete) || (self.texts.is_lossy && extent.file_end < extent.end)
     }
 
     fn has_just_finished(&self) -> bool {
