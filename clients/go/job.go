@@ -115,7 +115,7 @@ type LogLine struct {
 // If the job continues as a new job, Wait returns the outcome of the last job in that chain.
 func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	var result R
-	info, err := j.client.Wait(ctx, j.ID)
+	info, err := j.client.wait(ctx, j.ID, false)
 	if err != nil {
 		return result, err
 	}
@@ -139,7 +139,14 @@ func (j *Job[R]) Cancel(ctx context.Context) error { return j.client.Cancel(ctx,
 
 // Wait is the untyped form of [Job.Wait]. A [*JobError] comes with the job's final state.
 func (c *Client) Wait(ctx context.Context, id int64) (*JobInfo, error) {
-	record, err := followContinuations(ctx, id, c.waiter.wait)
+	return c.wait(ctx, id, true)
+}
+
+// wait returns only the job's ID, status and outcome unless needsInfo is set, because arguments can be large.
+func (c *Client) wait(ctx context.Context, id int64, needsInfo bool) (*JobInfo, error) {
+	record, err := followContinuations(ctx, id, func(ctx context.Context, id int64) (*jobRecord, error) {
+		return c.waiter.wait(ctx, id, needsInfo)
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -254,6 +261,8 @@ func (c *Client) Delete(ctx context.Context, id int64) error {
 const jobFields = "id,kind,queue,name,state,status,title,index,params,attempts,meta,progress,fail_reason," +
 	"received_at,started_at,ended_at,ops"
 
+const outcomeFields = "id,state,status,fail_reason,outcome"
+
 // A jobRecord is a job in the format of the HTTP API.
 type jobRecord struct {
 	// stuck names the failed or held job that keeps an awaited job blocked. Such a record has only its ID.
@@ -276,7 +285,11 @@ type jobRecord struct {
 	ReceivedAt        int64  `json:"received_at"`
 	StartedAt         int64  `json:"started_at"`
 	EndedAt           int64  `json:"ended_at"`
-	Ops               []struct {
+	Outcome           struct {
+		Result         json.RawMessage
+		Error, Summary string
+	}
+	Ops []struct {
 		Status       Status
 		Args, Result json.RawMessage
 		History      []struct{ Error, Summary string }
@@ -287,6 +300,7 @@ func (r *jobRecord) toInfo() *JobInfo {
 	info := &JobInfo{
 		ID: r.ID, Kind: r.Kind, Queue: r.Queue, Name: r.Name, Status: r.Status, Attempts: r.Attempts, Meta: maps.Clone(r.Meta),
 		Progress: r.Progress, FailReason: r.FailReason, State: r.State, Title: r.Title, Index: r.Index,
+		Result: r.Outcome.Result, Error: r.Outcome.Error, Summary: r.Outcome.Summary,
 		SubmittedAt: fromTimestamp(r.ReceivedAt), StartedAt: fromTimestamp(r.StartedAt), FinishedAt: fromTimestamp(r.EndedAt),
 	}
 	if r.Params != nil {

@@ -36,8 +36,10 @@ type jobWaiter struct {
 
 // A waitCall never joins another call's poll for the same job, whose response could predate a retry of that job.
 type waitCall struct {
-	id   int64
-	done chan struct{}
+	id int64
+	// needsInfo means that the outcome is not enough for the caller.
+	needsInfo bool
+	done      chan struct{}
 
 	poll   *jobPoll
 	isOver bool
@@ -54,11 +56,11 @@ type jobPoll struct {
 }
 
 // wait returns a job once it has finished, has failed or is on hold, or is stuck behind such a job.
-func (w *jobWaiter) wait(ctx context.Context, id int64) (*jobRecord, error) {
+func (w *jobWaiter) wait(ctx context.Context, id int64, needsInfo bool) (*jobRecord, error) {
 	if id <= 0 {
 		return nil, missingJobError(id) // The node would reject the whole poll.
 	}
-	call := &waitCall{id: id, done: make(chan struct{})}
+	call := &waitCall{id: id, needsInfo: needsInfo, done: make(chan struct{})}
 	w.mu.Lock()
 	w.queue = append(w.queue, call)
 	w.serveQueue()
@@ -156,10 +158,14 @@ func (w *jobWaiter) poll(calls []*waitCall) {
 	for index, call := range calls {
 		call.poll, ids[index] = poll, strconv.FormatInt(call.id, 10)
 	}
+	fields := outcomeFields
+	if slices.ContainsFunc(calls, func(call *waitCall) bool { return call.needsInfo }) {
+		fields = jobFields
+	}
 	w.serveQueue()
 
 	w.mu.Unlock()
-	ended, err := w.fetchEnded(ctx, ids, poll.duration)
+	ended, err := w.fetchEnded(ctx, ids, fields, poll.duration)
 	w.mu.Lock()
 
 	for _, call := range poll.calls {
@@ -177,7 +183,7 @@ func (w *jobWaiter) poll(calls []*waitCall) {
 	w.polls = slices.DeleteFunc(w.polls, func(other *jobPoll) bool { return other == poll })
 }
 
-func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.Duration) (map[int64]*jobRecord, error) {
+func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, fields string, duration time.Duration) (map[int64]*jobRecord, error) {
 	slices.Sort(ids)
 	path := fmt.Sprintf("/v1/jobs?ids=%s&status=success,error,canceled,buried&wait_ms=%d&fields=",
 		strings.Join(slices.Compact(ids), ","), duration.Milliseconds())
@@ -190,7 +196,7 @@ func (w *jobWaiter) fetchEnded(ctx context.Context, ids []string, duration time.
 		}
 	}
 	sentAt := time.Now()
-	err := w.transport.do(ctx, request{method: http.MethodGet, path: path + jobFields, longPoll: duration, persistent: true}, &page)
+	err := w.transport.do(ctx, request{method: http.MethodGet, path: path + fields, longPoll: duration, persistent: true}, &page)
 	if err != nil {
 		return nil, err
 	}

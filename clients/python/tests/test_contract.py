@@ -35,6 +35,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         check_workflows(contract)
         check_commands(contract)
         check_administration(contract)
+        check_cluster_settings(contract)
         check_batches(contract)
         check_schedules(contract)
         check_authentication(contract, cluster)
@@ -169,6 +170,8 @@ def check_leases(contract: Contract) -> None:
     for stream in ("Stdout", "Stderr"):
         upload = invoke(f"keep{stream}", job, body=b"a\xff", lease=lease, last="true", **from_start)
         assert upload["next"] == 2
+    chunks = [{"job": job, "lease": held, "stderr": False, "from": 0, "data": "a"} for held in (lease, lease + 1)]
+    assert invoke("keepChunks", body={"chunks": chunks})["next"] == [2, None]
         invoke(f"keep{stream}", job, body=b"a", lease=lease + 1, expect=409)
         invoke(f"read{stream}", job, headers={"range": "bytes=-1"}, expect=206)
         invoke(f"read{stream}", job, headers={"range": "bytes=9-"}, expect=416)
@@ -353,6 +356,9 @@ def check_administration(contract: Contract) -> None:
     invoke("forgetQueue", "nobody's", expect=404)
     invoke("listQueues")
 
+
+def check_cluster_settings(contract: Contract) -> None:
+    invoke = contract.invoke
     invoke("showDrain")
     invoke("setDrain", body={"drained": True, "reason": "r"}, headers={"raftq-user": "ann"})
     invoke("submitJobs", body={"sleep": 1}, expect=503)

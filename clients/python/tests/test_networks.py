@@ -145,7 +145,7 @@ def queues(client: Any) -> Any:
 @pytest.mark.parametrize("error", GATEWAY.values(), ids=GATEWAY)
 def test_wait_and_stream_through_gateway_errors_continue(call: Caller, serve: Serve, error: bytes) -> None:
     job = {"id": 7, "version": 1, "status": "running", "ops": [{"result": 42}]}
-    running = page(200, json.dumps({"job": job}).encode())
+    running = page(200, json.dumps({"jobs": []}).encode())
     settled = page(200, json.dumps({"jobs": [{**job, "status": "success"}]}).encode())
     assert call.wait(serve(error, running, error, error, settled)).result == 42
     assert call.first_event(serve(error, STREAM)).id == "10.0"

@@ -45,24 +45,6 @@ def test_many_waits_share_four_connections_and_rotate(mock: Mock, monkeypatch: p
     assert mock.connections <= _waiting.POLLERS_MAX
 
 
-def test_lone_wait_skips_intermediate_versions(mock: Mock) -> None:
-    def respond(request: Request) -> tuple[int, Any]:
-        url = urlsplit(request.path)
-        query = parse_qs(url.query)
-        if url.path == "/v1/jobs":
-            return 200, {"jobs": [{"id": int(query["ids"][0]), "version": 9, "status": "success"}], "next": None}
-        version = int(query["since"][0]) + 1
-        return 200, {
-            "job": {"id": int(url.path.split("/")[3]), "version": version, "status": "success" if version == 9 else "queued"}
-        }
-
-    mock.otherwise = respond
-    client = raftq.Client(mock.address, timeout=60)
-    for number in (1, 2):
-        assert raftq.Job(client, number).wait(60).status == "success"
-    assert [urlsplit(request.path).path for request in mock.requests] == ["/v1/jobs/1/wait", "/v1/jobs", "/v1/jobs"]
-
-
 def test_listed_outcomes_match_those_of_single_jobs(client: raftq.Client, queue: str) -> None:
     specs: list[Any] = [{"shell": "true"}, {"shell": "exit 3"}, *[{"queue": queue, "body": "x"}] * 4]
     succeeded, failed, held, canceled, deleted, waiting = jobs = client.submit_all(specs)
@@ -112,7 +94,7 @@ def test_wait_outlasts_the_time_limit_of_its_requests(mock: Mock, monkeypatch: p
     client = raftq.Client(mock.address)
     client.request("GET", "/v1/stats")
     mock.answers = [refusal("no_leader"), None, refusal("no_leader")]
-    mock.otherwise = lambda _: (200, {"job": {"id": 7, "version": 1, "status": "success", "ops": [{"result": 42}]}})
+    mock.otherwise = lambda _: (200, {"jobs": [{"id": 7, "status": "success", "ops": [{"result": 42}]}]})
     assert raftq.Job(client, 7).wait(60).result == 42
 
 
@@ -135,3 +117,22 @@ def test_wait_after_interrupted_start_of_poller_returns(mock: Mock, monkeypatch:
 
     with client._waiter.watch([7]) as [future]:
         assert future.result(10)["status"] == "success"
+
+
+@pytest.mark.parametrize(("status", "selections"), [("success", 1), ("error", 2)])
+def test_get_reads_whole_job_only_after_failure(mock: Mock, status: str, selections: int) -> None:
+    selected: list[str] = []
+
+    def respond(request: Request) -> tuple[int, Any]:
+        selected.extend(parse_qs(urlsplit(request.path).query)["fields"])
+        details: dict[str, Any] = {"ops": []} if selected[-1] == "*" else {"kind": "x", "outcome": {"result": 5}}
+        return 200, {"jobs": [{"id": 7, "status": status, **details}], "next": None}
+
+    mock.otherwise = respond
+    pending: raftq.Pending[int] = raftq.Pending(raftq.Job(raftq.Client(mock.address), 7))
+    if status == "success":
+        assert pending.get(10) == 5
+    else:
+        with pytest.raises(raftq.JobFailed):
+            pending.get(10)
+    assert selected == ["id,status,kind,outcome", "*"][:selections]

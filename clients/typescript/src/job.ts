@@ -276,9 +276,10 @@ export class Job<Result = unknown> {
     const wait = (id: number): Promise<SettledJob> => this.#api.waiter.wait(id, signal);
     const job = await followContinuations(await wait(this.id), wait);
 
-    if (job.status === "success") return resultOf(job) as Result;
+    const { result, error, summary } = job.outcome;
+    if (job.status === "success") return result as Result;
     const { id: jobId, state, status, fail_reason: reason } = job;
-    throw new JobFailedError({ jobId, state, status, reason, ...failureOf(job) });
+    throw new JobFailedError({ jobId, state, status, reason, error, summary });
   }
 }
 

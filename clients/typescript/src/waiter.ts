@@ -20,7 +20,7 @@ const MAX_ID_LIST_BYTES = 7_800;
 const LONG_POLL_MS = 5_000;
 /** A short poll lasts for a millisecond per job, which bounds the load on the node, but at least this long. */
 const MIN_SHORT_POLL_MS = 100;
-const SELECTION = "status=success,error,canceled,buried&fields=id,state,status,fail_reason,ops";
+const SELECTION = "status=success,error,canceled,buried&fields=id,state,status,fail_reason,outcome";
 
 type ListedJob = SettledJob | { id: number; missing: true };
 

@@ -50,7 +50,8 @@ export interface WireJob
 }
 
 /** A job that has finished, has failed or is on hold, with the fields that describe its outcome. */
-export interface SettledJob extends Pick<WireJob, "id" | "state" | "fail_reason" | "ops">, ContinuationLinks {
+export interface SettledJob extends Pick<WireJob, "id" | "state" | "fail_reason">, ContinuationLinks {
+  outcome: { result: unknown; error: string | null; summary: string | null };
   status: Extract<JobStatus, "success" | "error" | "canceled" | "buried">;
 }
 

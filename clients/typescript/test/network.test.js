@@ -18,7 +18,7 @@ import { listen, serve } from "./support/serve.js";
 import { until } from "./support/until.js";
 
 const task = defineJob("task");
-const JOB = { id: 1, version: 1, status: "success", ops: [{ history: [], result: 7 }] };
+const JOB = { id: 1, version: 1, status: "success", ops: [{ history: [], result: 7 }], outcome: { result: 7 } };
 /** Serves as a job, a list of jobs and a group. */
 const SUCCEEDED = JSON.stringify({ ...JOB, jobs: [JOB], settled: true, counts: {} });
 

@@ -22,7 +22,7 @@ function setUp() {
   return { polls, result: (id, options) => new Job(api, id).result(options) };
 }
 
-const succeeded = (id) => ({ id, status: "success", ops: [{ result: id, history: [] }] });
+const succeeded = (id) => ({ id, status: "success", outcome: { result: id } });
 
 test("wait_for_many_jobs_rotates_over_four_requests", async () => {
   const { polls, result } = setUp();
@@ -76,7 +76,7 @@ test("wait_after_a_retry_ignores_the_failure_in_an_earlier_poll", async () => {
   await nextTurn();
   assert.equal(polls.size, 1);
 
-  [...polls][0].respond([{ id: 1, status: "buried", ops: [{ history: [] }] }]);
+  [...polls][0].respond([{ id: 1, status: "buried", outcome: { error: null, summary: null } }]);
   await beforeRetry;
   await nextTurn();
 

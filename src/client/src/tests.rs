@@ -35,7 +35,7 @@ async fn nobody() -> String {
 
 #[tokio::test]
 async fn wait_for_many_jobs_shares_one_request_and_outlasts_outage() {
-    let jobs = json!([{ "id": 1, "status": "success", "ops": [{ "result": 7 }] }, { "id": 2, "missing": true }]);
+    let jobs = json!([{ "id": 1, "status": "success", "outcome": { "result": 7 } }, { "id": 2, "missing": true }]);
     let timeout = json!({ "error": { "code": "timeout", "message": "as scripted", "details": { "waited": true } } });
     let script = [(504, timeout), (200, json!({ "jobs": jobs }))];
     let node = MockNode::start(script.map(|(status, body)| ScriptedReply::Respond(status, body))).await;

@@ -10,6 +10,7 @@ mod holders;
 mod leases;
 mod limits;
 mod lists;
+mod lookups;
 mod mailer;
 mod offers;
 mod processing;

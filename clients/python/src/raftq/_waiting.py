@@ -21,8 +21,8 @@ from . import _endpoints as endpoints
 from ._transport.clock import now
 from ._transport.session import Session, SessionClosed
 from ._wire.request import Fields
-from .errors import OUTAGE_ERRORS, Invalid, JobFailed, NotFound, Unreachable
-from .job import SETTLED, JobWaiter, continuation_of
+from .errors import OUTAGE_ERRORS, JobFailed, NotFound, Unreachable
+from .job import JobWaiter, continuation_of
 
 POLLERS_MAX = 4
 # Proxies commonly limit a request line to 8 KiB, which must also hold the field names.
@@ -33,14 +33,16 @@ ROTATION_S = 0.5
 # The time limit of one request, and the delay before the next request during an outage.
 REQUEST_S = 60.0
 PAUSE_S = 0.25
-#: A job includes these fields only if they are not zero.
-COUNTERS = ("releases", "buries", "kicks", "step_count")
-#: A list cannot request these fields by name.
-LINKS = ("continued_as", "latest_continuation", "successor", "failure_owner")
+#: What a caller needs who only awaits a result. The whole job includes its arguments and its output.
+OUTCOME_FIELDS = ("id", "status", "kind", "outcome")
+WHOLE_JOB = ("*",)
+
+#: Returns whether the caller can do with only the `OUTCOME_FIELDS` of a job that has succeeded.
+Suffices = Callable[[Fields], bool]
 
 
 class SettledJob(Future[Fields]):
-    """Receives all fields of a job once it has finished, has failed or is on hold."""
+    """Receives the fields of a job once it has finished, has failed or is on hold."""
 
     def __init__(self, job_id: int) -> None:
         super().__init__()
@@ -51,9 +53,9 @@ class SettledJob(Future[Fields]):
 class _Wait:
     """One caller's interest in one job."""
 
-    def __init__(self, job_id: int) -> None:
-        #: The last version of the job that this wait has seen.
-        self.version = 0
+    def __init__(self, job_id: int, suffices: Suffices | None) -> None:
+        #: `None` if the wait needs the whole job.
+        self.suffices = suffices
         self.settled = SettledJob(job_id)
         self.poller: _Poller | None = None
 
@@ -67,9 +69,11 @@ class _Wait:
                 self.settled.set_exception(outcome)
             elif continuation := continuation_of(outcome):
                 self.settled.job_id = continuation
-                self.version = 0
-            else:
+                self.suffices = None  # The caller's handle could fetch only the first job's other fields.
+            elif "outcome" not in outcome or (outcome["status"] == "success" and self.suffices and self.suffices(outcome)):
                 self.settled.set_result(outcome)
+            else:
+                self.suffices = None
 
 
 class _Poller:
@@ -92,8 +96,6 @@ class SharedWaiter:
 
     def __init__(self, new_session: Callable[[], Session]) -> None:
         self._new_session = new_session
-        #: The names of a job's fields, which a list must request by name. They depend on the node's version.
-        self._field_names: list[str] | None = None
         self._reset()
 
     def _reset(self) -> None:
@@ -105,12 +107,12 @@ class SharedWaiter:
         self._idle: list[Session] = []
 
     @contextmanager
-    def watch(self, job_ids: Iterable[int]) -> Iterator[list[SettledJob]]:
-        """Yields a future for each job."""
+    def watch(self, job_ids: Iterable[int], suffices: Suffices | None = None) -> Iterator[list[SettledJob]]:
+        """Yields a future for each job, which receives the whole job unless its outcome `suffices`."""
         if self._process != os.getpid():
             self._reset()
 
-        waits = [_Wait(job_id) for job_id in job_ids]
+        waits = [_Wait(job_id, suffices) for job_id in job_ids]
         try:
             with self._lock:
                 self._queue.update(dict.fromkeys(waits))
@@ -221,22 +223,12 @@ class SharedWaiter:
         return waits
 
     def _poll(self, poller: _Poller, waits: list[_Wait]) -> None:
-        names = self._field_names
-        if names is None:
-            return self._poll_one(poller, waits[0], poller.seconds if len(waits) == 1 else 0)
-
         ids = list(dict.fromkeys(wait.job_id for wait in waits))
-        try:
-            page = poller.session.call(endpoints.settled(ids, [*names, *COUNTERS], poller.seconds), REQUEST_S)
-        except Invalid as error:
-            if error.details.get("field") != "fields":
-                raise
-            # During a rolling upgrade, this node may lack a field of the node that listed the names.
-            self._field_names = None
-            return None
+        fields = OUTCOME_FIELDS if all(wait.suffices for wait in waits) else WHOLE_JOB
+        page = poller.session.call(endpoints.settled(ids, fields, poller.seconds), REQUEST_S)
 
         poller.has_response = True
-        jobs = {row["id"]: {name: value for name, value in row.items() if value or name not in COUNTERS} for row in page["jobs"]}
+        jobs = {row["id"]: row for row in page["jobs"]}
         stuck = {job["id"]: job["message"] for job in page.get("stuck", ())}
         for wait in (wait for wait in waits if wait.job_id in stuck):
             wait.resolve(JobFailed(wait.job_id, {"status": "blocked", "fail_reason": "dependency", "stuck": stuck[wait.job_id]}))
@@ -245,19 +237,3 @@ class SharedWaiter:
                 wait.resolve(NotFound(f"there is no job {wait.job_id}", {"id": wait.job_id}))
             else:
                 wait.resolve({**jobs[wait.job_id]})
-        return None
-
-    def _poll_one(self, poller: _Poller, wait: _Wait, seconds: float) -> None:
-        """Learns the field names from the job's own route, which unlike a list costs a request for each change of the job."""
-        try:
-            fields = poller.session.call(endpoints.wait(wait.job_id, wait.version if seconds else 0, seconds), REQUEST_S)
-        except NotFound as error:
-            return wait.resolve(error)
-
-        if fields is not None:
-            poller.has_response = True
-            self._field_names = [name for name in fields if name not in (*COUNTERS, *LINKS)]
-            wait.version = fields["version"]
-            if fields["status"] in SETTLED:
-                wait.resolve(fields)
-        return None

@@ -35,7 +35,7 @@ from ._transport.nodes import NodeSelector
 from ._transport.retry import ForeignResponse, IdempotencyKeys, RetryState, SlowNode, TransportFailure, connect_failure
 from ._transport.session import Session
 from ._transport.tls import Path
-from ._waiting import SharedWaiter
+from ._waiting import SharedWaiter, Suffices
 from ._wire.http11 import Response, ResponseParser
 from ._wire.request import Request
 from .errors import ApiError, BadAnswer, Error, NotFound
@@ -254,11 +254,11 @@ class Client(PicklableClient):
         """Fetches a job with all its fields. Raises `NotFound` if the job doesn't exist."""
         return await Job(self, job_id).refresh()
 
-    async def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
+    async def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None, suffices: Suffices | None = None) -> None:
         """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
         started = now()
         is_polled = timeout is None or timeout > 0
-        with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
+        with self._waiter.watch((job.id for job in jobs if is_polled), suffices) as watched:
             for job, settled in zip_longest(jobs, watched):
                 waiter = JobWaiter(job, timeout, started)
                 if settled and not settled.done():

@@ -25,7 +25,7 @@ from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
 from ._transport.tls import Path
-from ._waiting import SharedWaiter
+from ._waiting import SharedWaiter, Suffices
 from .errors import ApiError, Error, NotFound
 from .events import EventStream
 from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pending
@@ -119,11 +119,11 @@ class Client(BaseClient, PicklableClient):
             return self._submitted(batcher.submit(encodable, self.timeout))
         return self._submitted(self.call(endpoints.submit(encodable).with_key(idempotency_key)))
 
-    def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None) -> None:
+    def _wait_for_jobs(self, jobs: Sequence[Job], timeout: float | None, suffices: Suffices | None = None) -> None:
         """Waits for all jobs to succeed, and raises the error of the first job that doesn't."""
         started = now()
         is_polled = self._is_remote and (timeout is None or timeout > 0)
-        with self._waiter.watch(job.id for job in jobs if is_polled) as watched:
+        with self._waiter.watch((job.id for job in jobs if is_polled), suffices) as watched:
             for job, settled in zip_longest(jobs, watched):
                 waiter = JobWaiter(job, timeout, started)
                 if settled and not settled.done():
@@ -465,7 +465,7 @@ class Job(JobFields):
         return super()._field(name)
 
     def _fetch_missing(self) -> bool:
-        self.with_all_fields({**self.fields, **self.client.call(endpoints.job(self.id))})
+        self.with_all_fields({**self._fields, **self.client.call(endpoints.job(self.id))})
         return True
 
     def _rebuild(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:

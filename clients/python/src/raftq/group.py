@@ -138,7 +138,8 @@ class Group(GroupFields, Generic[R]):
     def results(self, timeout: float | None = None) -> list[R]:
         """Waits for each of `jobs`, and returns the results in order. Raises `JobFailed` for the first job that fails."""
         jobs, known = (self.jobs, {}) if "jobs" in vars(self) else self._members()
-        self._client._wait_for_jobs([job for job in jobs if job.id not in known and not _has_result(job)], timeout)  # noqa: SLF001
+        awaited = [job for job in jobs if job.id not in known and not _has_result(job)]
+        self._client._wait_for_jobs(awaited, timeout, self._client.functions.can_rebuild_outcome)  # noqa: SLF001
         return [known.get(job.id, job).result for job in jobs]
 
     def _members(self) -> tuple[list[Job], dict[int, JobResult]]:
@@ -202,7 +203,8 @@ class AsyncGroup(GroupFields):
     async def results(self, timeout: float | None = None) -> list[Any]:
         """Waits for each job, and returns the results in order; see `raftq.Group.results`."""
         jobs, known = (self.jobs, {}) if "jobs" in vars(self) else await self._members()
-        await self._client._wait_for_jobs([job for job in jobs if job.id not in known and not _has_result(job)], timeout)  # noqa: SLF001
+        awaited = [job for job in jobs if job.id not in known and not _has_result(job)]
+        await self._client._wait_for_jobs(awaited, timeout, lambda _: True)  # noqa: SLF001
         return [known.get(job.id, job).result for job in jobs]
 
     async def _members(self) -> tuple[list[aio.Job], dict[int, JobResult]]:
@@ -213,6 +215,8 @@ class AsyncGroup(GroupFields):
 
 
 def _has_result(job: JobFields) -> bool:
+    if job._has_only_outcome:  # noqa: SLF001
+        return True
     ops = job.fields.get("ops")
     return job.fields.get("status") == "success" and ops is not None and ops[-1].get("status") == "success"
 

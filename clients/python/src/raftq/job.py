@@ -54,8 +54,18 @@ class JobFields:
         self.submit_outcome: str | None = None
         #: The submitted limits that differ from those of existing limit groups, each with `name`, `requested` and `actual`.
         self.limit_differences: list[dict[str, Any]] = []
-        #: The job's fields; see docs/reference/job-fields.md.
-        self.fields: dict[str, Any] = fields or {}
+        self._fields: dict[str, Any] = fields or {}
+
+    @property
+    def fields(self) -> dict[str, Any]:
+        """The job's fields; see docs/reference/job-fields.md. A wait for only the result leaves the others to be fetched."""
+        if self._has_only_outcome:
+            self._fetch_missing()
+        return self._fields
+
+    @property
+    def _has_only_outcome(self) -> bool:
+        return "outcome" in self._fields and not self._has_all_fields
 
     if not TYPE_CHECKING:
         kick = renamed("kick", "`retry` or `unhold`")
@@ -78,16 +88,16 @@ class JobFields:
         return self
 
     def with_all_fields(self, fields: dict[str, Any]) -> Self:
-        """Records a complete copy of the job."""
-        self.fields = fields
-        self._has_all_fields = True
+        """Records a copy of the job, which is complete unless a wait has read only its outcome."""
+        self._fields = fields
+        self._has_all_fields = "ops" in fields or "outcome" not in fields
         return self
 
     @property
     def status(self) -> str | None:
         """The last known status. `None` only in the asyncio client, until the job has been fetched."""
         self._has("status")
-        return self.fields.get("status")
+        return self._fields.get("status")
 
     @property
     def state(self) -> str | None:
@@ -144,6 +154,9 @@ class JobFields:
 
         Raises `ResultDiscarded` if the worker could not encode the result.
         """
+        if self._has_only_outcome:
+            op = {"kind": self._fields["kind"], "status": "success", "result": self._fields["outcome"]["result"]}
+            return self._result_of(op)
         if "ops" not in self.fields and self._field("status") != "success":
             return None
         ops = self._field("ops")
@@ -179,14 +192,14 @@ class JobFields:
         return self.fields.get(name)
 
     def _has(self, name: str) -> bool:
-        return name in self.fields or self._has_all_fields or self._fetch_missing()
+        return name in self._fields or self._has_all_fields or self._fetch_missing()
 
     def _fetch_missing(self) -> bool:
         """Fetches all fields if that is possible without awaiting, and returns whether it was."""
         return False
 
     def __repr__(self) -> str:
-        status = self.fields.get("status")
+        status = self._fields.get("status")
         return f"<job {self.id} {status}>" if status else f"<job {self.id}>"
 
     def __eq__(self, other: object) -> bool:

@@ -49,7 +49,7 @@ pub struct JobListQuery {
     /// Lists only queued jobs.
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub unclaimed: Option<bool>,
-    /// Comma-separated fields to return. The default is a summary.
+    /// Comma-separated fields to return, or `*` for whole jobs. The default is a summary.
     pub fields: Option<String>,
     /// Oldest first, newest first, or in claim order.
     #[cfg_attr(test, schemars(extend("enum" = ["id", "newest", "priority"], "default" = "id")))]
@@ -71,7 +71,7 @@ pub struct JobListQuery {
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct JobQuery {
-    /// Comma-separated fields to return. The default is all fields.
+    /// Comma-separated fields to return. The default is the whole job.
     pub fields: Option<String>,
 }
 
@@ -211,7 +211,7 @@ pub struct WaitQuery {
     pub since: Option<u64>,
     /// The number of the latest log line that the client has.
     pub log_serial: Option<u64>,
-    /// Comma-separated fields to return. The default is all fields.
+    /// Comma-separated fields to return. The default is the whole job.
     pub fields: Option<String>,
     /// How long to wait.
     #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 30_000)))]

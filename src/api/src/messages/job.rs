@@ -18,7 +18,7 @@ use serde::{
 use super::{
     job_actions::StatusName,
     job_fields::{Field, FieldDisplay},
-    op::OpDoc,
+    op::{OpDoc, ResultDoc},
     title::title,
 };
 use crate::{BlockerRecord, JobState, WaitReasonView, attempt_error_line, json::number::to_seconds};
@@ -114,7 +114,7 @@ impl JobDoc<'_> {
     }
 
     fn is_whole(&self) -> bool {
-        self.fields.len() == Field::ALL.len()
+        self.fields.len() >= Field::ALL.len() - 1
     }
 
     /// Returns the fields that accompany the selected ones.
@@ -255,6 +255,24 @@ impl Serialize for OpsDoc<'_> {
             list.serialize_element(&OpDoc { parts: self.0, index })?;
         }
         list.end()
+    }
+}
+
+#[derive(Serialize)]
+pub(super) struct OutcomeDoc<'a> {
+    result: Option<ResultDoc<'a>>,
+    error: Option<&'a str>,
+    summary: Option<&'a str>,
+}
+
+impl<'a> OutcomeDoc<'a> {
+    pub(super) fn of(parts: &'a JobParts) -> Self {
+        let attempt = parts.last_attempt();
+        Self {
+            result: parts.results.get(&(parts.job.ops.len() as u32 - 1)).map(ResultDoc),
+            error: attempt.and_then(|attempt| attempt.error.as_deref()),
+            summary: attempt.and_then(|attempt| attempt.summary.as_deref()),
+        }
     }
 }
 

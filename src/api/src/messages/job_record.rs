@@ -180,6 +180,19 @@ filterable! {
         pub time_s: u64,
     }
 
+    /// How a job has ended.
+    #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+    #[serde(default)]
+    #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "JobOutcome"))]
+    pub struct OutcomeRecord {
+        /// The result of the last op, once that op has succeeded.
+        pub result: UserJson,
+        /// The worker's error message in the latest attempt.
+        pub error: Option<String>,
+        /// That error in one line, if the worker has sent one.
+        pub summary: Option<String>,
+    }
+
     /// The delay between a job's retries.
     #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(default)]

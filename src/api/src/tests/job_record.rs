@@ -94,7 +94,7 @@ fn select_rare_fields_writes_those_that_are_set() {
 fn select_all_fields_writes_whole_job() {
     let job = job_with_deadline();
 
-    let whole = serde_json::to_string(&job.select(Field::ALL)).unwrap();
+    let whole = serde_json::to_string(&job.select(&Field::whole())).unwrap();
 
     assert!(whole.ends_with(r#""max_ram_mb":null,"expire_ms":5000}"#), "{whole}");
 }

@@ -1,7 +1,6 @@
 //! `raftq result`: prints the result of one job.
 
 use raftq_api::Field;
-use serde_json::Value;
 
 use crate::{
     context::CliContext,
@@ -9,7 +8,7 @@ use crate::{
     output::vocabulary::state_label,
 };
 
-const FIELDS: [Field; 4] = [Field::Id, Field::Status, Field::State, Field::Ops];
+const FIELDS: [Field; 4] = [Field::Id, Field::Status, Field::State, Field::Outcome];
 
 #[derive(Debug, clap::Args)]
 pub struct ResultArgs {
@@ -30,7 +29,6 @@ pub async fn run(context: &CliContext, args: ResultArgs) -> CliResult {
         return Ok(ExitKind::Failed);
     }
 
-    let last_op = job.raw["ops"].as_array().and_then(|ops| ops.last());
-    context.output.json(last_op.map_or(&Value::Null, |op| &op["result"]))?;
+    context.output.json(&job.raw["outcome"]["result"])?;
     Ok(ExitKind::Ok)
 }

@@ -21,7 +21,7 @@ use crate::{
         selector::{Members, SelectorArgs},
         units::IdRange,
     },
-    requests::{decoded::Decoded, job_json::JobJson, lookup},
+    requests::{decoded::Decoded, job_json::JobJson, lookup, pagination::PAGE_MAX},
 };
 
 const COLUMNS: [(&str, ColumnWidth); 4] = [
@@ -32,9 +32,6 @@ const COLUMNS: [(&str, ColumnWidth); 4] = [
 ];
 /// Where `--params` inserts its columns.
 const PARAMS_COLUMNS: std::ops::Range<usize> = 3..3;
-
-/// The page size for a selection, which is small because ops can contain output.
-const JOBS_PER_REQUEST: usize = 100;
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("ids", |ids| ids.hide(true).value_parser(removed::reject::<IdRange>).required_unless_present_any(SelectorArgs::PROPERTIES)))]
@@ -91,7 +88,7 @@ struct Totals {
 }
 
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
-    lookup::check_selection(context, &args.select).await?;
+    lookup::require_selection(context, &args.select).await?;
 
     let source = Source::select(&args.select);
 
@@ -237,10 +234,11 @@ async fn read_selected(
     shown: ResultFields,
     after: Option<String>,
 ) -> Result<Page, CliError> {
-    let fields = [Field::Id, Field::Name, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Ops];
+    let fields =
+        [Field::Id, Field::Name, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Outcome];
     let fields = [&fields[..], if shown.params { &[Field::Index, Field::Params][..] } else { &[] }].concat();
     let fields = Some(Field::join(&fields));
-    let limit = Some(JOBS_PER_REQUEST);
+    let limit = Some(PAGE_MAX);
     let page = context.read_job_page::<JobJson>(&JobListQuery { fields, limit, after, ..selection.clone() }).await?;
 
     // A job that has continued has no result of its own.
@@ -256,7 +254,7 @@ fn result_record(job: &JobJson) -> serde_json::Value {
     record["params"] = job.raw["params"].clone();
 
     if job.succeeded() {
-        record["result"] = job.ops.last().map(|op| op.result.to_value()).into();
+        record["result"] = job.outcome.result.to_value();
     } else if job.state() == Some(JobState::Failed) {
         record["fail_reason"] = json!(job.typed.fail_reason);
         record["error"] = json!(job.error_line);

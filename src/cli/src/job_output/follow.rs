@@ -81,7 +81,7 @@ async fn follow_until_settled(
     let mut blockers = BlockerLookup::default();
     let mut poll_timeout = waiting::LONG_POLL_TIMEOUT;
     loop {
-        let response = waiting::poll_once(context, id, last_seen, blockers.shorten(poll_timeout)).await?;
+        let response = waiting::poll_once(context, id, last_seen, blockers.shorten(poll_timeout), None).await?;
         for line in &response.log {
             last_seen.log_serial = Some(line.serial);
             if selection.is_everything() {

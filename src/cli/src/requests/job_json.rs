@@ -42,7 +42,7 @@ impl JobJson {
 
     /// Returns the command's exit code, or `None` if the command did not exit normally.
     pub fn exit_code(&self) -> Option<i32> {
-        self.last_attempt().and_then(|attempt| attempt.exit_code)
+        self.last_attempt().and_then(|attempt| attempt.exit_code).or(self.typed.exit_code)
     }
 
     /// Returns the failure reason, such as `exit_nonzero` or `canceled`.

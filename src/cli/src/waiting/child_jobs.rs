@@ -1,5 +1,6 @@
 //! Describes what became of the jobs that a job's commands wrote to their `RAFTQ_JOBS_FILE`.
 
+use raftq_api::UserJson;
 use raftq_types::job::DEFERRED_CODE;
 use serde_json::Value;
 
@@ -8,7 +9,8 @@ use crate::requests::job_json::JobJson;
 /// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
 pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     // A result is the user's JSON, so its `jobs` field can have any shape.
-    let op_results: Vec<Value> = job.ops.iter().map(|op| op.result.to_value()).collect();
+    let op_results: Vec<Value> =
+        job.ops.iter().map(|op| &op.result).chain([&job.outcome.result]).map(UserJson::to_value).collect();
     let results: Vec<&Value> = op_results.iter().filter_map(|result| result["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = results.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
     let refused: Vec<&Value> = results.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();

@@ -1,13 +1,13 @@
 //! Waits until jobs finish or require intervention.
 //!
-//! A command sends successive long polls with the job's last known version. The node responds immediately if the job
-//! is final. The wait also stops if the job is buried, or depends on a buried job and on nothing that can run. If no
+//! A command sends successive long polls, which the node answers as soon as the job settles. The wait also stops if the job is buried, or depends on a buried job and on nothing that can run. If no
 //! worker can run the job, the command prints a warning, because the wait could last indefinitely.
 
 pub mod blockers;
 mod child_jobs;
 pub mod ctrl_c;
 mod outcome;
+mod poll;
 pub mod stuck;
 mod suspended;
 
@@ -19,26 +19,30 @@ use std::{
 use futures::{TryStreamExt, future::LocalBoxFuture};
 use indicatif::ProgressBar;
 use raftq_api::{
-    Field, JobId, JobStatus, LogDoc,
-    endpoints::{JobListQuery, WaitJob, WaitQuery, WhyJob},
+    Field, JobId, JobStatus,
+    endpoints::{JobListQuery, JobQuery, ShowJob, WhyJob},
 };
-use serde::Deserialize;
+use raftq_types::job::is_command;
 use serde_json::json;
 use tokio::time::Instant;
 
-pub use self::outcome::{command_exit, describe_outcome};
 use self::{
     blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message, buried_causes},
     ctrl_c::PendingJobs,
     outcome::{describe_delay, describe_failure},
+    poll::await_settling,
     stuck::CauseReporter,
 };
+pub use self::{
+    outcome::{command_exit, describe_outcome},
+    poll::{LastSeen, poll_once},
+};
 use crate::{
-    context::{CliContext, UNREACHABLE_MAX},
+    context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{format::pluralize, job_text::SUBJECT_FIELDS, vocabulary::state_name},
     parse::selector::join_ids,
-    requests::{decoded::Decoded, job_json::JobJson, pagination::PAGE_MAX},
+    requests::{job_json::JobJson, pagination::PAGE_MAX},
 };
 
 /// The duration of one long poll. A short poll quickly detects a newly buried dependency or a frozen node.
@@ -50,25 +54,17 @@ const READ_MS_MIN: usize = 50;
 /// This many IDs of up to 12 digits fit in a request line, which common proxies limit to 8 KiB.
 const JOBS_PER_READ: usize = 500;
 const LIVE_FIELDS: &[Field] =
-    &[Field::Id, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
-const FINISHED_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::Ops];
+    &[Field::Id, Field::Kind, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
+const SUCCESS_FIELDS: &[Field] = &[Field::Status, Field::State, Field::ExitCode, Field::Outcome];
+const DETAIL_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::ErrorLine, Field::Ops];
 /// The page size for finished jobs, which is small because ops can contain output.
 const FINISHED_JOBS_PER_REQUEST: usize = 100;
 
-/// The response to one poll. Unlike `WaitResponse`, it keeps the JSON of the log lines for `--json`.
-#[derive(Deserialize)]
-pub struct PollResponse {
-    /// The job, if it has changed.
-    pub job: Option<JobJson>,
-    #[serde(default)]
-    pub log: Vec<Decoded<LogDoc>>,
-}
-
-/// The job state that the caller has already seen.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LastSeen {
-    pub version: Option<u64>,
-    pub log_serial: Option<u64>,
+/// How much of a settled job the caller needs.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Detail {
+    Report,
+    Whole,
 }
 
 /// Waits for any number of jobs, and reports them as `raftq wait` does.
@@ -78,7 +74,8 @@ pub async fn wait_for_selected(context: &CliContext, ids: &[u64]) -> CliResult {
         return Ok(ExitKind::Ok);
     }
     if let [id] = *ids {
-        let job = PendingJobs::new(ids).unless_interrupted(context, Box::pin(wait_until_settled(context, id))).await?;
+        let settled = Box::pin(wait_until_settled(context, id, Detail::Report));
+        let job = PendingJobs::new(ids).unless_interrupted(context, settled).await?;
         report(context, &job)?;
         report_child_jobs(context, &job);
         return Ok(ExitKind::ok_if(job.succeeded()));
@@ -88,7 +85,9 @@ pub async fn wait_for_selected(context: &CliContext, ids: &[u64]) -> CliResult {
 
 /// Waits for a job that was just submitted. Exits with the exit code of its command.
 pub async fn wait_for_job(context: &CliContext, id: u64) -> CliResult {
-    let job = PendingJobs::new(&[id]).unless_interrupted(context, Box::pin(wait_until_settled(context, id))).await?;
+    let detail = if context.output.is_json() { Detail::Whole } else { Detail::Report };
+    let settled = Box::pin(wait_until_settled(context, id, detail));
+    let job = PendingJobs::new(&[id]).unless_interrupted(context, settled).await?;
     if context.output.is_json() {
         context.output.json(&job.raw)?;
     }
@@ -169,8 +168,8 @@ async fn until_all_settled(
         let read_at = Instant::now();
         let rest = open.split_off(open.len().min(JOBS_PER_READ));
         let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
-        let mut live: Vec<JobJson> =
-            open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.status.is_settled()).collect();
+        let (settled, mut live): (Vec<JobJson>, Vec<JobJson>) =
+            open.iter().filter_map(|id| found.remove(id)).partition(|job| job.status.is_settled());
 
         let blocked: Vec<u64> = live.iter().filter(|job| awaits_dependencies(job)).map(JobJson::id).collect();
         let stuck = causes.report(context, &blocked).await?;
@@ -178,8 +177,9 @@ async fn until_all_settled(
 
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, settled_ids): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
+        let needs_details = printer.is_some() || !stuck.is_empty() || settled.iter().any(has_details);
         for chunk in settled_ids.chunks(FINISHED_JOBS_PER_REQUEST) {
-            let mut jobs = fetch_jobs(context, chunk, &[&SUBJECT_FIELDS[..], FINISHED_FIELDS].concat()).await?;
+            let mut jobs = fetch_jobs(context, chunk, &report_fields(needs_details)).await?;
             for id in chunk {
                 let settled = match jobs.remove(id) {
                     Some(job)
@@ -193,7 +193,7 @@ async fn until_all_settled(
                         continue;
                     }
                     // The response explains why the job is missing.
-                    None => poll_until_settled(context, *id).await,
+                    None => poll_until_settled(context, *id, Detail::Report).await,
                 };
                 awaited.mark_settled(*id);
 
@@ -227,7 +227,7 @@ async fn until_all_settled(
         if let Some(job) = live.first() {
             let known = LastSeen { version: Some(job.version), log_serial: None };
             let pause = if rest.is_empty() { BATCH_POLL_INTERVAL } else { Duration::ZERO };
-            match poll_once(context, job.id(), known, pause).await {
+            match poll_once(context, job.id(), known, pause, Some(&[Field::Id])).await {
                 // The next read reports a deleted job.
                 Err(failure) if failure.rejection().is_none() => return Err(failure),
                 _ => {}
@@ -240,6 +240,16 @@ async fn until_all_settled(
     }
     progress.finish_and_clear();
     Ok(failed)
+}
+
+/// Returns whether the report of a settled job needs its ops, which include arguments and output. Any command can
+/// have submitted jobs.
+fn has_details(job: &JobJson) -> bool {
+    !job.succeeded() || is_command(&job.kind)
+}
+
+fn report_fields(needs_details: bool) -> Vec<Field> {
+    [&SUBJECT_FIELDS[..], if needs_details { DETAIL_FIELDS } else { SUCCESS_FIELDS }].concat()
 }
 
 fn awaits_dependencies(job: &JobJson) -> bool {
@@ -294,9 +304,9 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
 }
 
 /// Waits until the job, or its last continuation, is final, buried or stuck.
-pub async fn wait_until_settled(context: &CliContext, mut id: u64) -> Result<JobJson, CliError> {
+pub async fn wait_until_settled(context: &CliContext, mut id: u64, detail: Detail) -> Result<JobJson, CliError> {
     loop {
-        let job = poll_until_settled(context, id).await?;
+        let job = poll_until_settled(context, id, detail).await?;
         let Some(continuation) = job.continuation() else { return Ok(job) };
         note_continuation(context, id, continuation);
         id = continuation.0;
@@ -322,20 +332,30 @@ pub fn note_continuation(context: &CliContext, id: u64, continuation: JobId) {
     context.output.note(&format!("job {id} continues as job {continuation}"));
 }
 
-async fn poll_until_settled(context: &CliContext, id: u64) -> Result<JobJson, CliError> {
+async fn poll_until_settled(context: &CliContext, id: u64, detail: Detail) -> Result<JobJson, CliError> {
     let mut known = LastSeen::default();
     let mut blockers = BlockerLookup::default();
     loop {
-        let answer = poll_once(context, id, known, blockers.shorten(LONG_POLL_TIMEOUT)).await?;
-        let job = answer.job;
+        let job = poll_once(context, id, known, Duration::ZERO, Some(LIVE_FIELDS)).await?.job;
         known.version = job.as_ref().map(|job| job.version).or(known.version);
         let ended = match job {
             Some(job) if job.status.is_settled() => Some(job),
             job => blockers.check(context, id, job.as_ref()).await?,
         };
-        if let Some(job) = ended {
+        let ended = match ended {
+            Some(job) => Some(job),
+            None => await_settling(context, id, blockers.shorten(LONG_POLL_TIMEOUT)).await?,
+        };
+        let Some(ended) = ended else { continue };
+
+        let fields = (detail == Detail::Report).then(|| Field::join(&report_fields(has_details(&ended))));
+        let query = JobQuery { fields };
+        let job: JobJson = context.between_polls().request(ShowJob(JobId(id))).query(&query).send_as().await?;
+        if job.status == ended.status {
             return Ok(job);
         }
+        // The job was just retried.
+        known = LastSeen::default();
     }
 }
 
@@ -433,32 +453,6 @@ impl BlockerLookup {
         }
         Ok(())
     }
-}
-
-/// Sends one long poll. Returns immediately if the job is final or newer than `known`, and otherwise when the job
-/// changes or `poll` elapses.
-pub async fn poll_once(
-    context: &CliContext,
-    id: u64,
-    known: LastSeen,
-    poll: Duration,
-) -> Result<PollResponse, CliError> {
-    let now = Instant::now();
-    let end = context.wait_deadline();
-    if end.is_some_and(|end| end <= now) {
-        return Err(CliError::TimedOut(format!("timed out waiting for job {id}")));
-    }
-
-    let poll = end.map_or(poll, |end| poll.min(end - now));
-    let timeout_ms = Some(poll.as_millis() as u64);
-    let query = WaitQuery { since: known.version, log_serial: known.log_serial, fields: None, timeout_ms };
-    let deadline = end.map_or(now + poll + UNREACHABLE_MAX, |_| context.deadline_between_polls());
-    context
-        .request(WaitJob(JobId(id)))
-        .query(&query)
-        .map_call(|call| call.deadline(deadline).waiting(poll))
-        .send_as()
-        .await
 }
 
 /// Prints one finished job as a row.

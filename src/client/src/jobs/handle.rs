@@ -3,7 +3,7 @@
 use std::{fmt, marker::PhantomData, time::Duration};
 
 use raftq_api::{
-    CancelRequest, JobId, JobState, LogDoc, MaybeKnown, RetryRequest, SignalRequest, SubmitOutcome, UserJson,
+    CancelRequest, JobId, JobState, LogDoc, MaybeKnown, RetryRequest, SignalRequest, SubmitOutcome,
     endpoints::{
         CancelJob, DeleteJob, HoldJob, LogQuery, LogResponse, RerunJob, RetryJob, SendSignal, ShowJob, ShowLog,
         UnholdJob,
@@ -196,12 +196,10 @@ impl<T: DeserializeOwned> JobHandle<T> {
 
         let status = JobStatus::of_record(&job.status);
         if status == JobStatus::Success {
-            let result = job.ops.last().map_or_else(|| UserJson(None).decode(), |op| op.result.decode());
-            return result.map_err(|error| WaitError::Decode(job.id, error));
+            return job.outcome.result.decode().map_err(|error| WaitError::Decode(job.id, error));
         }
-        let attempt = job.ops.iter().rev().find_map(|op| op.history.last().filter(|attempt| attempt.error.is_some()));
-        let error = attempt.and_then(|attempt| attempt.error.clone());
-        let summary = attempt.and_then(|attempt| attempt.summary.clone()).or_else(|| job.error_line.clone());
+        let error = job.outcome.error.clone();
+        let summary = job.outcome.summary.clone().or_else(|| job.error_line.clone());
         let state = job.state.as_ref().and_then(MaybeKnown::known).unwrap_or(status.likely_state());
         Err(WaitError::Failed(JobFailure {
             id: job.id,

@@ -35,6 +35,8 @@ const JOBS_PER_POLL_MAX: usize = 1000;
 /// Leaves room for the other parameters, because common proxies limit a request line to 8 KiB.
 const ID_LIST_BYTES_MAX: usize = 7500;
 const ENCODED_COMMA: &str = "%2C";
+const OUTCOME_FIELDS: [Field; 6] =
+    [Field::Id, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Outcome];
 const ENDED: [JobStatus; 4] = [JobStatus::Success, JobStatus::Error, JobStatus::Canceled, JobStatus::Buried];
 
 #[derive(Default)]
@@ -170,7 +172,7 @@ impl Poller {
             ids: Some(jobs.iter().map(JobId::to_string).collect::<Vec<_>>().join(",")),
             status: Some(JobStatus::join(&ENDED)),
             archived: Some(true),
-            fields: Some(Field::join(&[Field::Id, Field::Status, Field::State, Field::FailReason, Field::Ops])),
+            fields: Some(Field::join(&OUTCOME_FIELDS)),
             wait_ms: Some(millis(duration)),
             ..JobListQuery::default()
         };

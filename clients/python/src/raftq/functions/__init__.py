@@ -305,7 +305,9 @@ class Pending(Generic[T]):
 
         Raises `ResultDiscarded` if the function succeeded, but its result could not be encoded.
         """
-        result: T = self.job.wait(timeout).result
+        client = self.job.client
+        client._wait_for_jobs([self.job], timeout, client.functions.can_rebuild_outcome)  # noqa: SLF001
+        result: T = self.job.result
         return result
 
     async def aget(self, timeout: float | None = None) -> T:
@@ -434,7 +436,10 @@ class FunctionRegistry:
             return job.wait(timeout).result
         from .. import aio  # noqa: PLC0415
 
-        return job.with_all_fields((await aio.Job(self._aio_client(), job.id).wait(timeout)).fields).result
+        client = self._aio_client()
+        awaited = aio.Job(client, job.id)
+        await client._wait_for_jobs([awaited], timeout, self.can_rebuild_outcome)  # noqa: SLF001
+        return job.with_all_fields(awaited.fields).result
 
     def _aio_client(self) -> aio.Client:
         from .. import aio  # noqa: PLC0415
@@ -460,8 +465,15 @@ class FunctionRegistry:
 
     def rebuild_result(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:
         """Rebuilds the result of an op from its JSON form. Returns that form if the op's function is not registered."""
-        function = self.find(op.get("kind", ""), op.get("args"))
+        function = self.find(op.get("kind", ""), op["args"]) if "args" in op else self._named_by(op.get("kind", ""))
         return data if function is None else function._result(data, is_typed=is_typed, kind=op["kind"])  # noqa: SLF001
+
+    def can_rebuild_outcome(self, job: Mapping[str, Any]) -> bool:
+        """Returns whether `rebuild_result` needs no more than the job's kind."""
+        return not _results.is_marked(job["outcome"]["result"]) or self._named_by(job["kind"]) is not None
+
+    def _named_by(self, kind: str) -> Function[..., Any] | None:
+        return self.find(kind, {"function": kind.partition(":")[2]})
 
     def may_rebuild(self, stored: Any) -> bool:
         """Returns whether `rebuild_result` could change a stored result, depending on its op."""

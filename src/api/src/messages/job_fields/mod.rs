@@ -102,6 +102,11 @@ macro_rules! fields {
                 })
             }
 
+            /// The fields of a whole job. Its `outcome` would repeat a result that can be large.
+            pub fn whole() -> Vec<Field> {
+                Field::ALL.iter().copied().filter(|field| *field != Field::Outcome).collect()
+            }
+
             /// The fields that listings show by default.
             pub fn summary() -> Vec<Field> {
                 Field::ALL.iter().copied().filter(|field| field.display().contains(&FieldDisplay::Summary)).collect()

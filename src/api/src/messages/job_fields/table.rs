@@ -24,9 +24,11 @@ use crate::{
     json::{number::to_seconds, raw::RawJson, suggest::near},
     messages::{
         field_type::{DueMs, FieldType, UserObject, field_type_of},
-        job::{JobDoc, OpsDoc, ReasonsDoc},
+        job::{JobDoc, OpsDoc, OutcomeDoc, ReasonsDoc},
         job_actions::StatusName,
-        job_record::{BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, ReasonRecord, UserJson, null_as_default},
+        job_record::{
+            BackoffRecord, BlockerRecord, NeedsRecord, OpRecord, OutcomeRecord, ReasonRecord, UserJson, null_as_default,
+        },
         job_status::{JobStatus, MaybeKnown},
         title::title,
     },
@@ -148,6 +150,10 @@ fields!(getters use doc, job, spec; {
     /// The `summary` of the latest attempt, if that attempt failed.
     error_line: Option<String> = ErrorLine, display [Dedicated],
         from Ops => doc.parts.error_summary();
+    /// The result or the error, without the arguments and the output that `ops` has. Present only if selected by name.
+    #[schemars(with = "OutcomeRecord", transform = schema::selectable_marker)]
+    outcome: OutcomeRecord = Outcome, display [Derived, Dedicated],
+        from Ops => OutcomeDoc::of(doc.parts);
     /// The worker that holds the job.
     worker: Option<String> = Worker, display [Summary, Dedicated],
         from Job => &job.lease()?.holder.worker;

@@ -113,7 +113,8 @@ async fn wait_until_finished(
 ) -> Result<Instant, CliError> {
     let unsettled = [JobStatus::WAITING, JobStatus::LEASED].concat();
     if let Some(id) = last
-        && let Ok(settled) = tokio::time::timeout_at(deadline, waiting::wait_until_settled(context, id)).await
+        && let Ok(settled) =
+            tokio::time::timeout_at(deadline, waiting::wait_until_settled(context, id, waiting::Detail::Whole)).await
     {
         settled?;
     }

@@ -11,6 +11,7 @@ use crate::{
 pub const COMMAND: &str = "command";
 /// The worker's error message in the last attempt.
 pub const ERROR: &str = "error";
+const OUTCOME: &str = "outcome";
 pub const PARAMS: &str = "params";
 /// The result of the last op.
 pub const RESULT: &str = "result";
@@ -20,7 +21,8 @@ pub fn api_fields(columns: &[String]) -> Vec<&str> {
     let mut names: Vec<&str> = Vec::new();
     for column in columns.iter().filter(|column| *column != SIMILAR) {
         let name = match split_key(column) {
-            (COMMAND | ERROR, None) | (RESULT, _) => "ops",
+            (COMMAND, None) => "ops",
+            (ERROR, None) | (RESULT, _) => OUTCOME,
             (PARAMS, _) => PARAMS,
             _ => column.as_str(),
         };
@@ -34,13 +36,10 @@ pub fn api_fields(columns: &[String]) -> Vec<&str> {
 pub fn value(column: &str, job: &JobJson) -> Value {
     match split_key(column) {
         (COMMAND, None) => job_text::command(&job.ops).into(),
-        (ERROR, None) => job.last_attempt().and_then(|attempt| attempt.error.clone()).into(),
+        (ERROR, None) => job.outcome.error.clone().into(),
         ("title", None) => job_text::title(job).into(),
         (PARAMS, key) => member(&job.raw[PARAMS], key),
-        (RESULT, key) => {
-            let last_op = job.raw["ops"].as_array().and_then(|ops| ops.last());
-            last_op.map_or(Value::Null, |op| member(&op[RESULT], key))
-        }
+        (RESULT, key) => member(&job.raw[OUTCOME][RESULT], key),
         _ => job.raw[column].clone(),
     }
 }
@@ -77,10 +76,11 @@ mod tests {
     #[test]
     fn extract_columns_reads_ops_and_params() {
         let columns = ["exit_code", "error", "command", "params.a.b", "result.val.loss", "result.x"].map(str::to_owned);
-        assert_eq!(api_fields(&columns), ["exit_code", "ops", "params"]);
-        let op = json!({ "kind": "exec", "args": { "argv": ["sort", "a"] }, "result": { "val": { "loss": 0.5 } },
-                         "history": [{ "error": "first" }, { "error": "last" }] });
-        let job: JobJson = sample(json!({ "id": 17, "exit_code": 3, "params": { "a.b": "c" }, "ops": [op] }));
+        assert_eq!(api_fields(&columns), ["exit_code", "outcome", "ops", "params"]);
+        let op = json!({ "kind": "exec", "args": { "argv": ["sort", "a"] } });
+        let outcome = json!({ "result": { "val": { "loss": 0.5 } }, "error": "last" });
+        let job: JobJson =
+            sample(json!({ "id": 17, "exit_code": 3, "params": { "a.b": "c" }, "ops": [op], "outcome": outcome }));
         assert_eq!(columns.each_ref().map(|column| text(column, &job)), ["3", "last", "sort a", "c", "0.5", "-"]);
     }
 }

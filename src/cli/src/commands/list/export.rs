@@ -115,7 +115,7 @@ mod tests {
     #[test]
     fn export_jobs_with_different_keys_has_one_column_per_key() {
         let job = |index: u64, params: Value, result: Value| {
-            sample(json!({ "index": index, "params": params, "ops": [{ "result": result }] }))
+            sample(json!({ "index": index, "params": params, "outcome": { "result": result } }))
         };
         let mut table =
             ExportTable::new(ExportFormat::Csv, ["index", PARAMS, RESULT, "name"].map(str::to_owned).into());

@@ -33,7 +33,7 @@ pub async fn show(
 ) -> JsonResult<JobRecord> {
     match &params.fields {
         Some(names) => show_fields(id, &parse_fields(names)?, &call).await,
-        None => show_fields(id, Field::ALL, &call).await,
+        None => show_fields(id, &Field::whole(), &call).await,
     }
 }
 
@@ -76,6 +76,10 @@ pub(crate) fn observe_hidden_jobs(call: &ApiRequest, view: &StateView, ids: &[Jo
 
 /// Parses a field list such as `id,status,ops`. Rejects unknown names and ignores duplicates.
 pub fn parse_fields(names: &str) -> Result<Vec<Field>, ApiError> {
+    if names == "*" {
+        return Ok(Field::whole());
+    }
+
     let mut fields = Vec::new();
     for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
         let field = Field::named(name).map_err(|message| ApiError::invalid("fields", &message))?;

@@ -38,8 +38,7 @@ pub async fn wait(
     }
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     let fields = params.fields.as_deref().map(parse_fields).transpose()?;
-    let projection =
-        JobProjection { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), redaction: call.redaction() };
+    let projection = JobProjection { fields: fields.unwrap_or_else(Field::whole), redaction: call.redaction() };
 
     call.release_read_buffer();
     let waiter = call.http.waiters.jobs.register(id);
