@@ -34,7 +34,7 @@ class Promise(Enum):
     START_DEADLINES = "Start deadlines"
     VISIBLE_HOLDERS = "Visible lease holders"
     EXPLAINED_WAITS = "Explained waits"
-    VISIBLE_RUNS = "Visible runs"
+    VISIBLE_ATTEMPTS = "Visible attempts"
     ONE_VOCABULARY = "One vocabulary"
     ATOMIC_DEPLOYS = "Atomic deploys"
     UNKNOWN_NAMES = "Unknown names"

@@ -63,7 +63,7 @@ def check_warnings(cluster, verdict, long):
 
             has_warned = "built-in pool" in result.stdout + result.stderr
             outcomes = {"should warn": queue == "default" and bool(options), "warned": has_warned}
-            verdict.compare(Promise.VISIBLE_RUNS, outcomes, str(result))
+            verdict.compare(Promise.VISIBLE_ATTEMPTS, outcomes, str(result))
 
 
 def test_long_pool_command_accounts_for_every_run(tmp_path, verdict, seed, soak_s):
@@ -104,4 +104,4 @@ def test_long_pool_command_accounts_for_every_run(tmp_path, verdict, seed, soak_
             if run["fail_reason"] != "lost_contact":
                 expected["output"] = f"lease {before[-1]}\n" + ("saved\n" if event in (transfer, stop) else "")
                 found["output"] = terminal.run("logs", job, "--stdout", "--run", str(len(before)), exit_codes=(0, 1, 2))
-            verdict.compare(Promise.VISIBLE_RUNS, {"expected": expected, event.__name__: found}, str(history))
+            verdict.compare(Promise.VISIBLE_ATTEMPTS, {"expected": expected, event.__name__: found}, str(history))

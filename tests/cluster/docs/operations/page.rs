@@ -3,7 +3,7 @@
 use crate::harness::docs::operations::{PAGES, commands_below, read_page};
 
 /// The sections whose commands are covered by other tests.
-const ELSEWHERE: [(&str, &str); 16] = [
+const ELSEWHERE: [(&str, &str); 18] = [
     ("Three machines from scratch", "tests/cluster/security/deployment.rs"),
     ("Add or replace machines", "tests/cluster/security/deployment.rs"),
     ("Connect applications", "tests/cluster/security/deployment.rs"),
@@ -19,6 +19,8 @@ const ELSEWHERE: [(&str, &str); 16] = [
     ("Rolling upgrade", "tests/cluster/upgrade/rolling.rs"),
     ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
     ("Upgrade from 0.14.0 or earlier", "tests/cluster/upgrade/busy_clusters.rs"),
+    ("Pin the level on Kubernetes", "tests/system/chart/scenario"),
+    ("Unpin the level on Kubernetes", "tests/system/chart/scenario"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),
 ];
 
