@@ -356,6 +356,7 @@ fn action(action: &LeaseAction) -> &'static str {
             | LeaseActionModifier::Receipt(_)
             | LeaseActionModifier::Continue
             | LeaseActionModifier::Inherit(_)
+            | LeaseActionModifier::History(_)
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. },
         ) => "steps",

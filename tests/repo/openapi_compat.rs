@@ -21,7 +21,10 @@ const BREAKS: &[(&str, &str)] = &[
     ("/rows/items/properties/table is gone", PLAN_FIELDS),
     ("/rows/items/properties/shared is gone", PLAN_FIELDS),
     ("/directory is gone", PLAN_FIELDS),
+    ("/started_workflows is gone", WORKFLOW_COUNTS),
+    ("/uncompensated_workflows is gone", WORKFLOW_COUNTS),
 ];
+const WORKFLOW_COUNTS: &str = "Only `--force` discards a workflow's undos";
 const PLAN_FIELDS: &str = "A plan no longer describes runs, source tables or working directories";
 /// Documentation keywords, whose values may change.
 const TEXTS: [&str; 3] = ["description", "summary", "examples"];

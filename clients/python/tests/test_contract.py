@@ -298,6 +298,7 @@ def check_workflows(contract: Contract) -> None:
     invoke("sendSignal", job, body={"name": "yes", "value": True, "key": "k"})
     invoke("listSteps", job, after=invoke("listSteps", job, limit=1)["next"])
     invoke("summarizeSteps", job)
+    invoke("readHistory", job, after=invoke("readHistory", job, limit=1)["next"])
 
     job, lease = claim(contract, "flow", start=True, steps=True, step_outcomes=True)
     assert len(invoke("replaySteps", job, lease=lease)["children"]) == 2
@@ -315,7 +316,7 @@ def check_workflows(contract: Contract) -> None:
     invoke("listInputs", job, lease=lease + 1, expect=409)
     invoke("updateLeases", body={"items": [{"job": job, "lease": lease, "do": "finish", "outcome": "success"}]})
 
-    for name in ("listSteps", "summarizeSteps", "listDependencies"):
+    for name in ("listSteps", "readHistory", "summarizeSteps", "listDependencies"):
         invoke(name, 10**9, expect=404)
 
 

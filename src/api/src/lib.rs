@@ -90,9 +90,9 @@ pub use messages::groups::{
 pub use messages::health::{HealthLevel, HealthProblemView, HealthResponse, LivenessResponse, ReadinessResponse};
 pub use messages::job::{Blocker, JobDoc, JobParts, last_line};
 pub use messages::job_actions::{
-    ArchiveAge, ArchiveAnswer, ArchiveRequest, CancelRequest, DrainRequest, DrainView, HoldRequest, JobAnswer,
-    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueView, RerunRequest,
-    RetryRequest, StatusName, parse_status, statuses_meant,
+    ArchiveAge, ArchiveAnswer, ArchiveRequest, CancelRequest, DeleteRequest, DrainRequest, DrainView, HoldRequest,
+    JobAnswer, JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueView,
+    RerunRequest, RetryRequest, StatusName, parse_status, statuses_meant,
 };
 #[doc(hidden)]
 pub use messages::job_fields::FieldDisplay;
@@ -130,7 +130,9 @@ pub use messages::settings::{LOSES_OUTPUT, PolicyRequest, PolicyView, WorkerRequ
 pub use messages::signals::{SignalRequest, UniqueSignalRequest, UniqueSignalResponse};
 pub use messages::stats::{HistoryResponse, LearnedNeedsView, RatesView, StatsResponse, TotalsView};
 #[doc(hidden)]
-pub use messages::steps::{ChildRecord, FinalRunView, RunningStepSpec, StepPage, StepRecord, StepSpec, StepVersion};
+pub use messages::steps::{
+    ChildRecord, DivergenceView, FinalRunView, RunningStepSpec, StepPage, StepRecord, StepSpec, StepVersion, UndoStatus,
+};
 pub use messages::stops::StopCause;
 #[doc(hidden)]
 pub use messages::stops::{StopListResponse, StopView};

@@ -162,8 +162,7 @@ pub enum Command {
     /// Delete jobs permanently, including archived jobs
     #[command(
         aliases = ["rm", "remove"],
-        after_help = "A deleted workflow runs no compensation, so the prompt and --dry-run count the workflows that \
-                      have started and not finished.\n\n\
+        after_help = "A workflow with pending undos is rejected. Cancel it to run them, or pass --force.\n\n\
                       Examples:\n  raftq delete 17\n  raftq delete --state canceled --queue etl --dry-run"
     )]
     Delete(modify::DeleteArgs),

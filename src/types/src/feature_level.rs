@@ -368,6 +368,9 @@ rules! {
         /// Only a user or a schedule's run starts a batch, and only retention or a deletion ends one. Runs and users keep
         /// their batches apart, and a callback that could mean several sets of jobs is rejected.
         explicit_batches,
+        /// A replay must repeat the stored steps, and a signal that no wait matches wakes its job. Nothing but force
+        /// discards the undos of a job, and neither a limit nor a conflict policy frees the key of an entity.
+        workflows_keep_history,
     }
 }
 

@@ -85,6 +85,10 @@ pub const GRANTED_STEP_BYTES_MAX: u64 = 64 << 10;
 pub const GRANTED_HISTORY_BYTES_MAX: u64 = 16 << 10;
 /// The size of the data of a step's error.
 pub const STEP_ERROR_DATA_BYTES_MAX: usize = 64 << 10;
+/// The number of steps that a divergence names.
+pub const DIVERGED_STEPS_MAX: usize = 10;
+/// The size of the digest of a step's children.
+pub const STEP_DIGEST_BYTES_MAX: usize = 64;
 /// The running steps of a job stay in memory.
 pub const RUNNING_STEPS_MAX: usize = 100;
 /// The size of one emitted value. A job's log retains at least some dozens of them.

@@ -109,5 +109,6 @@ fn shape(spec: &Spec) -> JobShape {
         has_steps: false,
         failed_on: None,
         needs_outcome_worker: false,
+        needs_undo_worker: false,
     }
 }

@@ -13,21 +13,25 @@ use serde::{Deserialize, Serialize};
 use crate::{
     codec::extension::extended_layout,
     ids::{ClusterMs, JobId, WallMs},
-    job::{Json, Status},
+    job::{Job, Json, Status},
 };
 pub use crate::{
     command::receipt::{EmittedValues, Receipt},
-    command::workflow::{AnnouncedStep, ClosedStep, NewStep, NewSteps, RunReport, Signal, StepAction, StepCause},
+    command::workflow::{
+        AnnouncedStep, ClosedStep, HistoryReport, NewStep, NewSteps, RunReport, Signal, StepAction, StepCause,
+    },
     job::{
         lineage::{Handover, HandoverCause, Lineage},
         mailbox::{Arrival, Mailbox},
+        replay_rules::{Divergence, ReplayRules, is_change_marker},
         step_state::{Compensation, FinalRun, RunFacts, RunningStep, StepBackoff, StepRejection, StepState},
+        undo::{StepUndo, UndoCause, UndoState, undone_name},
         workflow::{StepType, Workflow, signal_bytes, value_bytes},
     },
 };
 
 /// `canceled`: the job or op ended during the wait. `reopened`: the step had failed, and the job was retried.
-/// `abandoned`: the handler gave up on the step.
+/// `abandoned`: the handler gave up on the step. `started`: the step has an undo, and no outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[cfg_attr(feature = "schemars", derive(schemars::JsonSchema))]
@@ -41,6 +45,7 @@ pub enum StepStatus {
     Canceled,
     Reopened,
     Abandoned,
+    Started,
 }
 
 /// A stored step.
@@ -67,11 +72,17 @@ pub struct Step {
     pub is_discarded: bool,
     /// Present if the result is a signal from the job's mailbox.
     pub arrival: Option<Arrival>,
+    /// The job's [`ReplayRules::acceptances`] when a worker stored the step. A replay must repeat the step until that
+    /// number changes. Requires feature level 16, as do the following fields.
+    pub required_in: Option<u32>,
+    pub undo: StepUndo,
+    /// Identifies the kinds and arguments of the step's children.
+    pub digest: Option<Box<str>>,
 }
 
 extended_layout!(Step {
     op, name, step_type, status, [order], started_at, ended_at, result, error, deadline, signal, children
-} adds { change, cause, is_discarded, arrival });
+} adds { change, cause, is_discarded, arrival, required_in, undo, digest });
 
 /// The part of a waiting step that stays in memory.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -125,7 +136,7 @@ extended_layout!(ChildOutcome { status, result, fail_reason, error, [run_ms] } a
 impl StepStatus {
     /// Returns whether a worker must send the step again, as if the step were new.
     pub fn is_void(self) -> bool {
-        matches!(self, Self::Canceled | Self::Reopened)
+        matches!(self, Self::Canceled | Self::Reopened | Self::Started)
     }
 
     pub fn is_failure(self) -> bool {
@@ -134,6 +145,26 @@ impl StepStatus {
 }
 
 impl Step {
+    /// Returns whether an operator has accepted new code since the step was stored.
+    pub fn is_accepted(&self, job: &Job) -> bool {
+        self.required_in.unwrap_or(0) < job.acceptances()
+    }
+
+    /// Returns whether a replay of the job must call the step.
+    pub fn is_required(&self, job: &Job) -> bool {
+        let is_exempt = self.is_discarded || self.status == StepStatus::Abandoned || self.is_accepted(job);
+        !is_exempt && (self.required_in.is_some() || job.has_open_compensation()) && undone_name(&self.name).is_none()
+    }
+
+    /// Returns whether only the job's code can tell if the step has an undo.
+    pub fn may_have_undo(&self, job: &Job) -> bool {
+        self.undo == StepUndo::Unknown
+            && matches!(self.step_type, StepType::Run | StepType::Children)
+            && job.compensation() != Compensation::Off
+            && !self.is_discarded
+            && !self.is_accepted(job)
+    }
+
     /// The size of the step's result or error.
     pub fn outcome_bytes(&self) -> u64 {
         let error_bytes = self.error.as_ref().map_or(0, |error| error.len() as u64);

@@ -99,7 +99,6 @@ fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
         let stdout = piped_with_note(&cluster, command, "only replays the stored failure of step pack");
         assert!(!stdout.contains("--from"), "{command}: {stdout}");
     }
-    assert_eq!(piped_with_note(&cluster, "cancel 1", "runs no compensation"), "1\tcanceled\n");
 }
 
 #[test]
@@ -146,25 +145,6 @@ fn repeat_bulk_restart_with_same_key_restarts_nothing_twice() {
 }
 
 #[test]
-fn delete_started_workflow_warns_in_dry_run_and_prompt() {
-    let cluster = Cluster::of_one();
-    let session = Session::new(&cluster, "q");
-    session.lease_ok(start_order(&session).item("suspend", json!({"steps": [{"name": "approval", "type": "signal"}]})));
-    session.submit(&session.task(1));
-    let warning = "would delete 1 started workflow without";
-
-    assert!(piped_with_note(&cluster, "delete -q q --state waiting --dry-run", warning).contains("would_change\t2\n"));
-    piped_with_note(&cluster, "delete 1 --dry-run", "compensates on cancellation and has not failed");
-    assert!(piped(&cluster, "delete 1 --dry-run --json").contains("started_workflows"));
-    assert!(!piped(&cluster, "delete 2 --dry-run --json").contains("started_workflows"));
-
-    let declined = bash(&cluster, "echo n | script -qec 'exec raftq delete 1' /dev/null").stdout;
-    assert!(declined.contains(warning), "{declined}");
-    assert!(declined.contains("delete 1 job? [y/N]"), "{declined}");
-    session.get("/v1/jobs/1").ok();
-}
-
-#[test]
 fn cancel_running_workflow_explains_each_stage() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
@@ -186,12 +166,12 @@ fn cancel_running_workflow_explains_each_stage() {
                          "failed_steps": ["refund"], "receipt": {"canceled": true}});
     session.lease_ok(final_run.item("finish", failure));
 
-    assert_view(&cluster, "why 1", &["its compensation has failed", "continue the compensation with `raftq retry 1`"]);
-    assert_view(&cluster, "show 1", &["its compensation has failed"]);
+    assert_view(&cluster, "why 1", &["undoing the job's steps has failed", "continue the undos with `raftq retry 1`"]);
+    assert_view(&cluster, "show 1", &["An undo has failed"]);
 
     assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t0\n"));
-    for command in ["cancel 1", "cancel --kill 1", "cancel --state failed"] {
-        piped_with_note(&cluster, command, "give it up with `raftq cancel --force 1`");
+    for command in ["cancel 1", "cancel --kill 1"] {
+        piped_with_note(&cluster, command, "give up with `raftq cancel --force 1`");
         assert_eq!(session.status(1), "buried", "{command}");
     }
     assert_eq!(piped(&cluster, "cancel --force 1"), "1\tcanceled\n");
@@ -212,27 +192,4 @@ fn explain_waiting_workflow_lists_unread_signals_and_open_waits() {
     let failure = json!({"outcome": "failure", "fail_reason": "exception", "receipt": {"retrying": ["ship"]}});
     session.lease_ok(order.item("finish", failure));
     assert_view(&cluster, "why 2", &["resumes sooner if one of its waits ends: approval"]);
-}
-
-#[test]
-fn cancel_compensating_workflow_warns_that_retry_undoes_no_compensation() {
-    let cluster = Cluster::of_one();
-    let session = Session::new(&cluster, "q");
-    let pack = json!([{"name": "pack", "type": "children", "jobs": [session.task(1)]}]);
-    suspend_workflow(&session, &start_order(&session), &pack);
-
-    piped_with_note(&cluster, "cancel 1", "`raftq retry` neither stops nor undoes it");
-}
-
-#[test]
-fn cancel_job_with_plain_dependent_mentions_no_compensation() {
-    let cluster = Cluster::of_one();
-    let session = Session::new(&cluster, "q");
-    session.submit(&session.task(1));
-    session.submit(&json!({"queue": "q", "kind": "task", "depends": [[1, ["success"]]]}));
-
-    let notes = bash(&cluster, "raftq cancel 1").stderr;
-
-    assert!(notes.contains("also cancels"), "{notes}");
-    assert!(!notes.contains("compensation"), "{notes}");
 }

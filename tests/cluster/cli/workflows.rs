@@ -134,7 +134,7 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
     );
 
     assert_contains(&bash(&cluster, "raftq cancel 1").stderr, &["raftq cancel --force 1"]);
-    assert_view(&cluster, "why 1", &["runs its compensation first"]);
+    assert_view(&cluster, "why 1", &["undoes its steps before it ends"]);
     assert_eq!(piped(&cluster, "cancel 1 --force"), "1\tcanceled\n");
 }
 
@@ -162,28 +162,4 @@ fn results_read_all_pages_and_report_missing_results() {
     assert_eq!(deleted.stdout.trim_end(), r#"{"id":1002,"status":null}"#);
     assert_contains(&deleted.stderr, &["1 deleted"]);
     assert_eq!(bash(&cluster, "env -u RAFTQ_JOB_ID raftq inputs").code, 2);
-}
-
-#[test]
-fn cancel_in_any_form_counts_the_workflows_that_do_not_compensate() {
-    let cluster = Cluster::of_one();
-    let session = Session::new(&cluster, "q");
-    let debit = json!([{"name": "debit", "type": "run", "result": 1}]);
-    for compensates in [false, false, true, false, false, true] {
-        session.submit(&session.task(1));
-        let record = json!({"steps": debit, "compensate_on_cancel": compensates});
-        session.lease_ok(claim_with_outcomes(&session).item("record", record));
-    }
-    session.submit(&session.task(1));
-
-    for (arguments, note) in [
-        ("-q q --dry-run", "would stop 4 started workflows"),
-        ("-q q --force --dry-run", "would stop 6 started workflows"),
-        ("1", "stops 1 started workflow without compensation"),
-        ("2 3", "stops 1 started workflow without compensation"),
-        ("-q q --dry-run", "would stop 2 started workflows"),
-        ("-q q", "stops 2 started workflows without compensation"),
-    ] {
-        assert_contains(&bash(&cluster, &format!("raftq cancel {arguments}")).stderr, &[note]);
-    }
 }

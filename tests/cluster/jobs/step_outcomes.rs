@@ -4,7 +4,10 @@ use std::thread;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Cluster, Grant, SETTLE, Session, eventually, scenarios, workflows::claim_with_outcomes};
+use crate::harness::{
+    Call, Cluster, Grant, SETTLE, Session, eventually, scenarios,
+    workflows::{claim_with_outcomes, record},
+};
 
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("expected text: {value}"))
@@ -22,10 +25,6 @@ fn column(entries: &Value, field: &str) -> Value {
 
 fn replay_path(grant: &Grant, query: &str) -> String {
     format!("/v1/jobs/{}/replay?lease={}&{query}", grant.job, grant.lease)
-}
-
-fn record(session: &Session, grant: &Grant, fields: Value) -> Value {
-    session.lease_ok(grant.item("record", fields))
 }
 
 #[test]

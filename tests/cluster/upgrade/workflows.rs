@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::harness::{
     Cluster, Session,
     fixtures::{Archive, Fixture},
-    workflows::claim_with_outcomes,
+    workflows::{claim_with_outcomes, claim_with_undos, granted_steps},
 };
 
 #[test]
@@ -24,6 +24,29 @@ fn resume_workflows_of_each_release_delivers_each_signal_once_and_in_order() {
             resume_continuation(fixture, &cluster);
         }
     });
+}
+
+#[test]
+fn run_new_worker_at_pinned_level_rejects_only_undos_and_changes() {
+    let cluster = Cluster::builder().nodes(1).pool_size(0).configure();
+    cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "15"]);
+    cluster.wait_ready(cluster.node(1));
+    let session = Session::new(&cluster, "q");
+    let id = session.submit(&session.task(1));
+    let grant = claim_with_undos(&session);
+
+    let pack = json!({"name": "pack", "type": "children", "jobs": [session.task(1)], "digest": "a"});
+    let items = [
+        grant.item("record", json!({"undos": ["charge"]})),
+        grant.item("record", json!({"steps": [pack]})),
+        grant.item("record", json!({"steps": [{"name": "changed(a)", "type": "run"}]})),
+    ];
+    let results = session.post("/v1/leases", &json!({"items": items})).ok()["results"].take();
+    assert_eq!([0, 1, 2].map(|at| results[at]["error"]["code"].as_str()), [Some("busy"), None, Some("busy")]);
+    assert_eq!(results[1]["steps"]["steps"][0]["optional"], true);
+
+    session.lease_ok(grant.item("suspend", json!({"diverged": {"steps": ["pack"], "message": "pack has changed"}})));
+    assert_eq!(session.job(id)["error_line"], "pack has changed");
 }
 
 /// Returns a session for the queue of a stored workflow, and the workflow's ID.
@@ -48,6 +71,7 @@ fn resume_approvals(fixture: &Fixture, cluster: &Cluster) {
     let grant = claim_with_outcomes(&session);
     let page = &grant.raw["job"]["steps"];
     assert_eq!(outcomes(page), json!([["charge", 1], ["approval", "approval"]]));
+    assert_eq!(granted_steps(&grant, &["optional"]), json!([[true], [true], [true]]), "older steps bind no replay");
 
     signal("review");
     let wait = json!({"since": page["version"], "steps": [{"name": "stored", "type": "signal"}]});

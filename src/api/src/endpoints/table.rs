@@ -52,7 +52,9 @@ endpoints! {
         EditJob(JobId) = Patch "/jobs/{id}", ChangeJobs, body: bodies::EditRequest => api::JobAnswer;
 
         /// Deletes a job that no worker holds.
-        DeleteJob(JobId) = Delete "/jobs/{id}", ChangeJobs => api::JobAnswer;
+        ///
+        /// Without `force`, a workflow that has pending undos is rejected with `conflict`.
+        DeleteJob(JobId) = Delete "/jobs/{id}", ChangeJobs, optional_body: api::DeleteRequest => api::JobAnswer;
 
         /// Explains why a job is not running, or how the job finished.
         WhyJob(JobId) = Get "/jobs/{id}/why", ReadJobs => api::WhyResponse;
@@ -74,6 +76,11 @@ endpoints! {
         ///
         /// A page has at most about 4 MiB, but at least one entry.
         ListSteps(JobId) = Get "/jobs/{id}/steps", ReadJobs, query: queries::PageQuery => api::StepPage;
+
+        /// Lists the steps that a replay of a job would receive.
+        ///
+        /// Use this route to check new code against waiting workflows, without claiming them.
+        ReadHistory(JobId) = Get "/jobs/{id}/history", ReadJobs, query: queries::PageQuery => api::StepPage;
 
         /// Summarizes the steps of a job for people.
         ///

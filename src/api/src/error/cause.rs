@@ -100,6 +100,7 @@ impl CauseDetails {
             | StateCause::KeyOfOtherKind { id }
             | StateCause::KeyOfOtherDirectory { id }
             | StateCause::KeyOfOtherUser { id }
+            | StateCause::KeyOfEntity { id }
             | StateCause::KeyOfFailedJob { id }
             | StateCause::NotReplaceable { id }
             | StateCause::Replaced { id }

@@ -6,7 +6,9 @@ use raftq_types::{applied, command::Command, ids::JobId, limits, refusal::Refusa
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, value::RawValue};
 
-use super::job_actions::{CancelRequest, HoldRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest};
+use super::job_actions::{
+    CancelRequest, DeleteRequest, HoldRequest, JobAnswer, JobBrief, Nothing, PriorityRequest, RetryRequest,
+};
 #[cfg(test)]
 use crate::openapi::{schema, untyped};
 use crate::{Patch, error::ErrorBody, json::decode::decode};
@@ -135,15 +137,20 @@ impl BulkDo {
     #[doc(hidden)]
     pub fn take_from_step(&mut self) -> Result<Option<Arc<str>>, Refusal> {
         let is_retry = self.verb() == Some("retry");
-        let field = match self {
-            BulkDo::With(fields) | BulkDo::Beside(_, fields) if is_retry => fields.remove_entry("from_step"),
+        let (field, accepts_code) = match self {
+            BulkDo::With(fields) | BulkDo::Beside(_, fields) if is_retry => {
+                (fields.remove_entry("from_step"), fields.get("accept_code") == Some(&Value::Bool(true)))
+            }
             _ => return Ok(None),
         };
 
-        let RetryRequest { from_step } =
+        let RetryRequest { from_step, .. } =
             decode(&serde_json::to_vec(&Map::from_iter(field)).expect("JSON values encode"))?;
         if let Some(step) = &from_step {
             limits::check_name("from_step", step)?;
+            if accepts_code {
+                return Err(Refusal::invalid("accept_code", "expected from_step or accept_code, not both"));
+            }
         }
         Ok(from_step)
     }
@@ -183,9 +190,11 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
         }
         "bury" | "hold" => Command::Bury { ids, reason: decode::<HoldRequest>(fields)?.reason },
         "priority" => Command::Priority { ids, priority: decode::<PriorityRequest>(fields)?.priority.into() },
-        "kick" | "retry" | "unhold" => decode::<Nothing>(fields).map(|_| Command::Kick { ids })?,
+        "retry" if decode::<RetryRequest>(fields)?.accept_code => Command::AcceptCode { ids },
+        "retry" => Command::Kick { ids },
+        "kick" | "unhold" => decode::<Nothing>(fields).map(|_| Command::Kick { ids })?,
         "archive" => decode::<Nothing>(fields).map(|_| Command::Archive { ids })?,
-        "delete" => decode::<Nothing>(fields).map(|_| Command::Delete { ids })?,
+        "delete" => decode::<DeleteRequest>(fields)?.into_command(ids),
         other => {
             let message = format!(
                 "invalid action '{other}': expected one of cancel, retry, hold, unhold, priority, edit, archive, delete"
@@ -218,18 +227,10 @@ pub struct BulkAnswer {
     pub dependents: Vec<JobId>,
     /// The `after` field for the next request, or null at the end.
     pub next: Option<String>,
-    /// For a dry run of `delete`: the number of workflows that have started and not finished, and that would be
-    /// deleted without their compensation. Omitted if 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub started_workflows: Option<u64>,
     /// For `retry`: the number of selected jobs that were skipped because a parent workflow has received
     /// their failure. Omitted if 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skipped_children: Option<u64>,
-    /// For `cancel`: the number of selected workflows that have started, and that it stops without any
-    /// compensation. Omitted if 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub uncompensated_workflows: Option<u64>,
     /// For `retry` and `delete` without `limit`: the number of matching jobs that were skipped because they are
     /// archived. Omitted if 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]

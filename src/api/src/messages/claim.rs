@@ -97,6 +97,10 @@ pub struct ClaimRequest {
     #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
     #[cfg_attr(test, schemars(extend("default" = false)))]
     pub step_outcomes: bool,
+    /// Also claims workflows that have undos or mark code changes. Requires `step_outcomes`.
+    #[serde(default, skip_serializing_if = "is_false", deserialize_with = "object::or_absent")]
+    #[cfg_attr(test, schemars(extend("default" = false)))]
+    pub undo: bool,
     /// One stable ID for each GPU in `named_resources`, in the same order. Each grant then names its GPUs.
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::or_absent")]
     pub gpu_ids: Vec<Arc<str>>,
@@ -179,6 +183,7 @@ impl ClaimRequest {
             steps: self.steps || self.step_outcomes,
             step_outcomes: self.step_outcomes,
             credential_key: None,
+            undo: self.undo,
             gpu_ids: self.gpu_ids,
             gpu_jobs_only: self.gpu_jobs_only,
         })

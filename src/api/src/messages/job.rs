@@ -171,7 +171,7 @@ impl FieldValue<'_> {
 
     fn is_omitted_zero(&self) -> bool {
         self.field.display().contains(&FieldDisplay::OmitZero)
-            && serde_json::to_value(self).is_ok_and(|count| count == 0)
+            && serde_json::to_value(self).is_ok_and(|value| value == 0 || value == false)
     }
 }
 

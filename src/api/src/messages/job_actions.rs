@@ -37,7 +37,7 @@ pub struct CancelRequest {
     pub kill: bool,
     /// Lets the running op finish first.
     pub after_op: bool,
-    /// Like `kill`, and also skips or stops the compensation of a workflow.
+    /// Like `kill`, and also skips or stops the undos of a workflow.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -67,6 +67,39 @@ pub struct RetryRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Name>"))]
     pub from_step: Option<Arc<str>>,
+    /// Lets a diverged workflow continue with the deployed code, which need not repeat the steps so far.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_code: bool,
+}
+
+impl RetryRequest {
+    /// Returns the command that retries this job.
+    #[doc(hidden)]
+    pub fn into_command(self, id: JobId) -> Result<Command, Refusal> {
+        match (self.from_step, self.accept_code) {
+            (Some(_), true) => Err(Refusal::invalid("accept_code", "expected from_step or accept_code, not both")),
+            (Some(step), false) => Ok(Command::RetryFrom { id, step }),
+            (None, true) => Ok(Command::AcceptCode { ids: vec![id] }),
+            (None, false) => Ok(Command::Kick { ids: vec![id] }),
+        }
+    }
+}
+
+/// The options of a deletion. The body is optional.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Delete"))]
+pub struct DeleteRequest {
+    /// Also deletes a workflow that has pending undos, which then never run.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
+}
+
+impl DeleteRequest {
+    #[doc(hidden)]
+    pub fn into_command(self, ids: Vec<JobId>) -> Command {
+        if self.force { Command::ForceDelete { ids } } else { Command::Delete { ids } }
+    }
 }
 
 /// A new priority.

@@ -7,7 +7,7 @@ use raftq_types::{
     cycles::reject_in_request as reject_cycles,
     fail_reason, limits,
     refusal::Refusal,
-    workflow::RunReport,
+    workflow::{HistoryReport, RunReport},
 };
 
 use super::{
@@ -116,6 +116,7 @@ impl LeaseItem {
         if self.raised_by_handler {
             modifiers.push(LeaseActionModifier::RaisedByHandler);
         }
+        modifiers.extend(self.take_history_report()?.map(|report| LeaseActionModifier::History(Box::new(report))));
         modifiers.extend(self.take_log_with_values()?);
         modifiers.extend(self.priority.map(|priority| LeaseActionModifier::Priority(priority.into())));
         if self.remove {
@@ -140,6 +141,21 @@ impl LeaseItem {
         };
         report.check()?;
         Ok((report != RunReport::default()).then_some(report))
+    }
+
+    fn take_history_report(&mut self) -> Result<Option<HistoryReport>, Refusal> {
+        let report = HistoryReport {
+            undos: mem::take(&mut self.undos),
+            digests: self.steps.iter().filter_map(|step| Some((step.name.clone(), step.digest.clone()?))).collect(),
+            diverged: self.diverged.take().map(|divergence| (*divergence).into()),
+            step_failed: self.step_failed,
+        };
+        if report.diverged.is_some() && !self.steps.is_empty() {
+            return Err(Refusal::invalid("diverged", "expected a suspension without steps"));
+        }
+
+        report.check()?;
+        Ok((report != HistoryReport::default()).then_some(report))
     }
 
     fn take_log_with_values(&mut self) -> Result<Option<LeaseActionModifier>, Refusal> {
@@ -250,6 +266,9 @@ impl LeaseItem {
         check("reached", self.reached.is_some(), has_steps)?;
         check("compensate_on_cancel", self.compensate_on_cancel, has_steps)?;
         check("resume", self.resume, verb == "suspend")?;
+        check("undos", !self.undos.is_empty(), has_steps || failure)?;
+        check("diverged", self.diverged.is_some(), verb == "suspend")?;
+        check("step_failed", self.step_failed, failure)?;
         check("raised_by_handler", self.raised_by_handler, failure)?;
         check("failed_steps", !self.failed_steps.is_empty(), failure)
     }

@@ -15,7 +15,7 @@ use super::{
     claim::ClaimRequest,
     log::{LogEntry, LogItem},
     receipts::Receipt,
-    steps::{RunningStepSpec, StepSpec},
+    steps::{DivergenceView, RunningStepSpec, StepSpec},
 };
 use crate::json::{lossy_text, number::Priority, object, raw::raw_value};
 #[cfg(test)]
@@ -189,7 +189,7 @@ pub struct LeaseItem {
     /// For record and suspend: the number of steps that this run has called and that have an outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<u32>,
-    /// For record and suspend: a cancellation grants the job a final run.
+    /// For record and suspend by a worker without `undo`: a cancellation grants the job a final run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub compensate_on_cancel: bool,
     /// For suspend: requeues the job immediately.
@@ -198,6 +198,16 @@ pub struct LeaseItem {
     /// For a failure: the handler itself ended with this error, so the job needs no final run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub raised_by_handler: bool,
+    /// For record, suspend and a failure: the steps that have an undo. Commit this before such a step starts.
+    #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
+    pub undos: Vec<Arc<str>>,
+    /// For suspend without steps: the replay has not repeated the history. The job tries again after a backoff.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diverged: Option<Box<DivergenceView>>,
+    /// For a failure: the handler has passed on a step's error, so the job undoes its steps before it fails.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
+    pub step_failed: bool,
     /// For record, suspend and finish.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receipt: Option<Box<Receipt>>,
@@ -282,6 +292,7 @@ impl From<LeaseAction> for LeaseItem {
                 | LeaseActionModifier::Continue
                 | LeaseActionModifier::Inherit(_)
                 | LeaseActionModifier::Run(_)
+                | LeaseActionModifier::History(_)
                 | LeaseActionModifier::Log { .. },
             ) => (*action).into(),
             LeaseAction::With(action, LeaseActionModifier::RaisedByHandler) => {

@@ -37,6 +37,12 @@ pub struct ReplayState {
     /// The steps that have failed and will run again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backoffs: Vec<StepBackoff>,
+    /// The steps that were running or in backoff, and have no outcome. A replay must call them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub started: Vec<Arc<str>>,
+    /// Whether this run only undoes the job's steps.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub undoing: bool,
     /// In a final run: the steps that were unfinished when it became due. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<Vec<Arc<str>>>,

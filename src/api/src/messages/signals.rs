@@ -120,5 +120,14 @@ fn decode_job(raw: &RawValue, unique: &Arc<str>) -> Result<Arc<job::Spec>, Refus
     if spec.unique.get_or_insert_with(|| unique.clone()) != unique {
         return Err(Refusal::invalid("unique", "expected the signal's unique key, or none"));
     }
-    spec.into_queue().map(Arc::new).map_err(Refusal::short)
+
+    let spec = spec.into_queue().map_err(Refusal::short)?;
+    let field = match spec.on_conflict {
+        Some(job::OnConflict::Replace | job::OnConflict::AddIfFailed) => "on_conflict",
+        _ if spec.unique_until_start => "unique_until",
+        _ => return Ok(Arc::new(spec)),
+    };
+    let message =
+        "this policy would start a second job under the signal's key, without the first one's state; remove it";
+    Err(Refusal::invalid(field, message))
 }

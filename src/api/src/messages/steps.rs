@@ -9,7 +9,7 @@ use raftq_types::{
     job::OnFailure,
     limits,
     refusal::Refusal,
-    workflow::{AnnouncedStep, ClosedStep, NewStep, NewSteps, StepAction, StepCause, StepStatus, StepType},
+    workflow::{AnnouncedStep, ClosedStep, Divergence, NewStep, NewSteps, StepAction, StepCause, StepStatus, StepType},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -48,6 +48,10 @@ pub struct StepSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(with = "Vec<crate::Spec>", length(max = limits::JOBS_PER_REQUEST_MAX)))]
     pub jobs: Vec<Box<RawValue>>,
+    /// For `children`: identifies their kinds and arguments, so that a replay can compare them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(length(max = limits::STEP_DIGEST_BYTES_MAX)))]
+    pub digest: Option<Box<str>>,
     /// For `sleep`: the duration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
@@ -96,6 +100,44 @@ impl From<RunningStepSpec> for AnnouncedStep {
     fn from(step: RunningStepSpec) -> Self {
         Self { name: step.name, retries: step.retries }
     }
+}
+
+/// How a replay has differed from its job's history.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Divergence"))]
+pub struct DivergenceView {
+    /// The steps that the code has skipped or changed.
+    #[serde(default, deserialize_with = "object::short_list_or_absent")]
+    #[cfg_attr(test, schemars(length(max = limits::DIVERGED_STEPS_MAX)))]
+    pub steps: Vec<Arc<str>>,
+    /// What differs, and how to repair it. Longer text is truncated.
+    #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::truncated))]
+    pub message: Box<str>,
+}
+
+impl From<&Divergence> for DivergenceView {
+    fn from(divergence: &Divergence) -> Self {
+        Self { steps: divergence.steps.clone(), message: divergence.message.clone() }
+    }
+}
+
+impl From<DivergenceView> for Divergence {
+    fn from(DivergenceView { steps, mut message }: DivergenceView) -> Self {
+        lossy_text::keep_start(&mut message, limits::TEXT_BYTES_MAX);
+        Self { steps, message }
+    }
+}
+
+/// `pending`: the step has an undo that has not run. `done`: it has run. `unknown`: the step's worker could not declare
+/// an undo, so only a replay can tell.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub enum UndoStatus {
+    Pending,
+    Done,
+    Unknown,
 }
 
 /// A state of a job's history. Workers treat its text as opaque.
@@ -203,6 +245,7 @@ impl StepSpec {
             ("error", self.error.is_some(), !self.abandoned),
             ("wall_ms", self.wall_ms.is_some(), is_closed || self.step_type == StepType::Run),
             ("jobs", !self.jobs.is_empty(), is_open(StepType::Children)),
+            ("digest", self.digest.is_some(), self.step_type == StepType::Children),
             ("ms", self.ms.is_some(), is_open(StepType::Sleep)),
             ("signal", self.signal.is_some(), is_open(StepType::Signal)),
             ("timeout_ms", self.timeout_ms.is_some(), is_open(StepType::Signal)),
@@ -241,6 +284,9 @@ pub struct StepPage {
     /// The read returned early, because a queue in `yield_to` has a job that is ready to run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub contended: bool,
+    /// On the first page of a history that is read without a lease: the `scheduled_at` of the job's grants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheduled_at: Option<WallMs>,
 }
 
 /// Compares the JSON forms, because raw JSON values have no equality of their own.
@@ -260,6 +306,19 @@ pub struct StepRecord {
     #[serde(rename = "type")]
     pub step_type: StepType,
     pub status: StepStatus,
+    /// Ascends in the order in which the job's steps were first stored.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
+    pub position: u32,
+    /// For a worker: a replay need not call this step. Omitted if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional: bool,
+    /// Absent if the step has no undo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<UndoStatus>,
+    /// The digest that the worker has sent with a `children` step.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub digest: Option<Box<str>>,
     /// A replay must deliver concurrent outcomes in ascending order. Absent if the step has no outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order: Option<u64>,

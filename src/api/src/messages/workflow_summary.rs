@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     groups::GroupCountsView,
     job_status::{JobStatus, MaybeKnown},
-    steps::FinalRunView,
+    steps::{DivergenceView, FinalRunView, UndoStatus},
 };
 
 /// The most relevant steps of a job.
@@ -30,6 +30,20 @@ pub struct WorkflowSummary {
     /// Whether the job was canceled, and finishes when its compensation does. Omitted if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub compensating: bool,
+    /// Present while the job's code does not repeat its history.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub diverged: Option<DivergenceView>,
+    /// The number of steps that a cancellation would undo, or that remain to be undone.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    pub pending_undos: u32,
+    /// Whether the job is undoing its steps, or has failed to do so.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    pub undoing: bool,
+    /// The first step that the job has undone. A retry must start from that step or an earlier one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_undone: Option<String>,
     /// Up to 100 names of signals that no handler has received. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<StoredSignalSummary>,
@@ -79,6 +93,9 @@ pub struct StepSummary {
     #[serde(rename = "type")]
     pub step_type: StepType,
     pub status: StepStatus,
+    /// Absent if the step has no undo.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undo: Option<UndoStatus>,
     pub started_at: WallMs,
     pub ended_at: Option<WallMs>,
     /// When an open sleep ends, or an open wait for a signal times out.

@@ -180,6 +180,10 @@ pub struct ActionFields {
     priority: Option<Priority>,
     /// For retry: restarts each workflow from this step. Without a state, a status or IDs, only failed jobs are selected.
     from_step: Option<String>,
+    /// For retry: accepts the deployed code for the selected workflows that have diverged.
+    accept_code: Option<bool>,
+    /// For cancel and delete: discards the pending undos of workflows.
+    force: Option<bool>,
     /// For edit.
     set: Option<EditRequest>,
 }

@@ -50,7 +50,7 @@ pub struct RequiredSelector {
     /// Count the jobs that would change, without changing them
     #[arg(long)]
     pub dry_run: bool,
-    /// Skip the confirmation prompt for multiple jobs or started workflows. Scripts are never prompted
+    /// Skip the confirmation prompt for multiple jobs. Scripts are never prompted
     #[arg(long, short = 'y')]
     pub yes: bool,
 }
@@ -149,24 +149,9 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
         return Box::pin(apply_in_bulk(context, target, action)).await;
     }
     match &*target.selection.ids() {
-        [id] if !action.operation.is_bulk_only() => Box::pin(apply_to_one(context, *id, target, action)).await,
+        [id] if !action.operation.is_bulk_only() => Box::pin(apply_individually(context, &[*id], action)).await,
         ids => apply_in_batch(context, ids, action).await,
     }
-}
-
-async fn apply_to_one(context: &CliContext, id: u64, target: &RequiredSelector, action: &JobAction) -> CliResult {
-    // Only the bulk route counts workflows. If the cluster rejects this forecast, the cancel itself reports why.
-    let mut uncompensated = None;
-    if matches!(action.operation, Operation::Cancel(_)) {
-        match count_matching(context, target, action).await {
-            Err(failure) if failure.rejection().is_some() => {}
-            forecast => uncompensated = forecast?.uncompensated_workflows,
-        }
-    }
-
-    let exit = apply_individually(context, &[id], action).await?;
-    report::note_uncompensated(context, "stops", uncompensated.filter(|_| exit == ExitKind::Ok));
-    Ok(exit)
 }
 
 async fn warn_of_failed_workflows(
@@ -175,7 +160,6 @@ async fn warn_of_failed_workflows(
     operation: &Operation,
 ) -> Result<(), CliError> {
     match operation {
-        Operation::Cancel(request) if !request.force => failed_workflows::warn_before_cancel(context, selection).await,
         // The retry of a single job has its own warning.
         Operation::Retry if selection.is_by_property() || selection.ids().len() > 1 => {
             failed_workflows::warn_of_stored_failures(context, selection).await
@@ -189,23 +173,14 @@ async fn confirm_action(context: &CliContext, target: &RequiredSelector, action:
         return Ok(true);
     }
     let id_count = target.selection.ids().len();
-    let can_end_workflows = match action.operation {
-        Operation::Delete => true,
-        Operation::Cancel(_) => id_count > confirm::UNCONFIRMED_IDS_MAX,
-        _ => false,
-    };
-    if !target.selection.is_by_property() && !can_end_workflows {
+    let lists_dependents = matches!(action.operation, Operation::Cancel(_)) && id_count > confirm::UNCONFIRMED_IDS_MAX;
+    if !target.selection.is_by_property() && !lists_dependents {
         return target.confirm(context, action, id_count as u64);
     }
 
     let counts = count_matching(context, target, action).await?;
-    if counts.started_workflows.is_some() {
-        report::note_started_workflows(context, &counts);
-        return target.ask(context, action.describe(), counts.matched);
-    }
     if counts.matched > 1 {
         report::note_dependents_at_risk(context, &counts.dependents);
-        report::note_uncompensated(context, "would stop", counts.uncompensated_workflows);
     }
     target.confirm(context, action, counts.matched)
 }
@@ -273,7 +248,6 @@ struct BatchOutcome {
     raw_jobs: HashMap<u64, serde_json::Value>,
     /// The other jobs that a cancel affected.
     dependents: Vec<JobId>,
-    uncompensated_workflows: u64,
     continued_workflows: u64,
     /// What the statuses in `results` leave open.
     details: HashMap<u64, JobRecord>,
@@ -285,7 +259,6 @@ impl BatchOutcome {
         self.raw_jobs.extend(raw_results.filter_map(|result| Some((result["id"].as_u64()?, result["job"].clone()))));
         self.results.extend(response.results.into_iter().map(|result| (result.id.0, result)));
 
-        self.uncompensated_workflows += response.counts.uncompensated_workflows.unwrap_or(0);
         self.continued_workflows += response.counts.continued_workflows.unwrap_or(0);
         self.dependents.extend(response.counts.dependents);
     }
@@ -318,8 +291,7 @@ fn report_batch(
     outcome: BatchOutcome,
     mut stopped_by: Option<CliError>,
 ) -> CliResult {
-    let BatchOutcome { mut results, mut raw_jobs, dependents, uncompensated_workflows, continued_workflows, details } =
-        outcome;
+    let BatchOutcome { mut results, mut raw_jobs, dependents, continued_workflows, details } = outcome;
 
     let mut reported = Vec::new();
     let mut failed = false;
@@ -346,7 +318,6 @@ fn report_batch(
     if !reported.is_empty() {
         report::finish_results(context, &reported, &dependents)?;
     }
-    report::note_uncompensated(context, "stops", Some(uncompensated_workflows));
     report::note_continued_workflows(context, Some(continued_workflows));
     stopped_by.map_or(Ok(ExitKind::ok_if(!failed)), Err)
 }
@@ -358,7 +329,7 @@ async fn call_in_chunks(
     action: &JobAction,
     outcome: &mut BatchOutcome,
 ) -> Result<(), CliError> {
-    let is_delete = matches!(action.operation, Operation::Delete);
+    let is_delete = matches!(action.operation, Operation::Delete(_));
     let ids_max = if matches!(action.operation, Operation::Cancel(_)) { IDS_PER_CANCEL_MAX } else { IDS_PER_CALL_MAX };
     let progress = context.output.progress((ids.len() > IDS_PER_CALL_MAX).then_some(ids.len() as u64), action.prompt);
 
@@ -452,10 +423,8 @@ pub fn add_counts(mut total: BulkAnswer, chunk: BulkAnswer) -> BulkAnswer {
 
     for (sum, count) in [
         (&mut total.would_change, chunk.would_change),
-        (&mut total.started_workflows, chunk.started_workflows),
         (&mut total.would_refuse, chunk.would_refuse),
         (&mut total.continued_workflows, chunk.continued_workflows),
-        (&mut total.uncompensated_workflows, chunk.uncompensated_workflows),
     ] {
         if let Some(count) = count {
             *sum.get_or_insert(0) += count;

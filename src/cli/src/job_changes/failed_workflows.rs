@@ -1,4 +1,4 @@
-//! Warns of the failed workflows for which a cancel or a retry does less than a user would expect.
+//! Warns of the failed workflows for which a retry does less than a user would expect.
 
 use raftq_api::{
     Field, JobRecord, JobState, JobStatus, WorkflowSummary,
@@ -9,26 +9,6 @@ use crate::{context::CliContext, error::CliError, parse::selector::SelectorArgs,
 
 /// Each workflow takes a separate request, and a warning needs only one example.
 const EXAMPLES_MAX: usize = 20;
-
-/// Call this before a cancel without `--force`, because a canceled job no longer shows that it had failed.
-pub async fn warn_before_cancel(context: &CliContext, selection: &SelectorArgs) -> Result<(), CliError> {
-    let live = selection.clone().and_filter([format!("status = {}", JobStatus::Buried.name())]);
-    let workflows = read_examples(context, &live).await?;
-
-    if let Some((id, _)) = workflows.iter().find(|(_, workflow)| workflow.compensating) {
-        context.output.note(&format!(
-            "a job whose compensation has failed stays failed, such as job {id}; continue the compensation with `raftq \
-             retry {id}`, or give it up with `raftq cancel --force {id}`"
-        ));
-    }
-    if let Some((id, _)) = workflows.iter().find(|(_, workflow)| !workflow.compensating) {
-        context.output.note(&format!(
-            "canceling a failed workflow, such as job {id}, runs no compensation; to finish its steps, including a \
-             failed refund, use `raftq retry {id}`"
-        ));
-    }
-    Ok(())
-}
 
 /// Points to `retry --from` if a plain retry cannot repair one of the selected workflows.
 pub async fn warn_of_stored_failures(context: &CliContext, selection: &SelectorArgs) -> Result<(), CliError> {
@@ -41,7 +21,7 @@ pub async fn warn_of_stored_failures(context: &CliContext, selection: &SelectorA
 
 /// Returns `None` unless a plain retry would only replay a failure.
 pub fn describe_stored_failure(id: u64, workflow: &WorkflowSummary) -> Option<String> {
-    let step = workflow.stored_failure.as_ref().filter(|_| !workflow.compensating)?;
+    let step = workflow.stored_failure.as_ref()?;
     Some(format!(
         "a plain retry of job {id} only replays the stored failure of step {step}; to restart such workflows, use `raftq \
          retry --from STEP`, which discards a step and all later ones, without undoing them"

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftq_api::{
-    BulkDo, BulkRequest, CancelRequest, HoldRequest, JobId, JobRecord, JobStatus, RetryRequest,
+    BulkDo, BulkRequest, CancelRequest, DeleteRequest, HoldRequest, JobId, JobRecord, JobStatus, RetryRequest,
     endpoints::{ArchiveJob, CancelJob, DeleteJob, EditJob, EditRequest, RetryJob},
 };
 use serde::{Deserialize, Serialize};
@@ -15,9 +15,11 @@ use crate::{context::CliContext, error::CliError, requests::job_json::JobJson};
 #[derive(Serialize)]
 #[serde(tag = "verb", rename_all = "lowercase")]
 pub enum Operation {
+    #[serde(rename = "retry")]
+    AcceptCode(RetryRequest),
     Archive,
     Cancel(CancelRequest),
-    Delete,
+    Delete(DeleteRequest),
     Edit(EditRequest),
     /// A separate edit for each job, which the bulk route cannot express.
     #[serde(skip)]
@@ -65,11 +67,13 @@ impl Operation {
         let call = match self {
             Self::Archive => context.request(ArchiveJob(id)).into_call(),
             Self::Cancel(request) => context.request(CancelJob(id)).body(request).into_call(),
-            Self::Delete => context.request(DeleteJob(id)).into_call(),
+            Self::Delete(request) => context.request(DeleteJob(id)).body(request).into_call(),
             Self::Edit(request) => context.request(EditJob(id)).body(request).into_call(),
             Self::EditEach(requests) => context.request(EditJob(id)).body(&requests[&id]).into_call(),
             Self::Retry => context.request(RetryJob(id)).into_call(),
-            Self::RetryFrom(request) => context.request(RetryJob(id)).body(request).into_call(),
+            Self::RetryFrom(request) | Self::AcceptCode(request) => {
+                context.request(RetryJob(id)).body(request).into_call()
+            }
             Self::Hold(_) | Self::Unhold => unreachable!("this operation needs the bulk route"),
         };
         context.send_json(call?).await

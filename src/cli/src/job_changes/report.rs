@@ -33,7 +33,7 @@ pub fn report_result(
     note_unexpected_effects(context, id, action, response);
 
     let (name, label) = match (&action.operation, response.job.as_ref().and_then(JobJson::state)) {
-        (Operation::Delete, _) => ("deleted", "deleted"),
+        (Operation::Delete(_), _) => ("deleted", "deleted"),
         // The node omits the state of a job that has changed again.
         (_, None) => ("changed", "changed"),
         (operation, Some(state)) => (state.name(), describe_stopping(operation, response).unwrap_or(state.label())),
@@ -65,7 +65,7 @@ fn note_unexpected_effects(context: &CliContext, id: u64, action: &JobAction, re
     }
     if matches!(action.operation, Operation::RetryFrom(_)) && response.changed == Some(false) {
         context.output.note(&format!(
-            "job {id} has not failed, and is neither canceled nor on hold, or it is compensating, so no step was \
+            "job {id} has not failed, and is neither canceled nor on hold, or it is undoing its steps, so no step was \
              reopened"
         ));
     }
@@ -85,15 +85,20 @@ fn describe_pending_stop(id: u64, operation: &Operation, response: &OperationRes
     let is_cancel = matches!(operation, Operation::Cancel(_));
     let is_workflow = is_running_workflow(operation, response);
 
-    if is_compensating(operation, response.status()) {
+    if is_cancel && response.status() == Some(&JobStatus::Buried) {
         return Some(format!(
-            "job {id} runs its compensation before it finishes, and `raftq retry` neither stops nor undoes it; to skip \
-             the compensation, use `raftq cancel --force {id}`"
+            "job {id} has stopped undoing its steps; continue with `raftq retry {id}`, or give up with `raftq cancel --force \
+             {id}`"
+        ));
+    }
+    if is_undoing(operation, response.status()) {
+        return Some(format!(
+            "job {id} undoes its steps before it finishes; to skip that, use `raftq cancel --force {id}`"
         ));
     }
 
     if is_cancel && response.changed == Some(false) && (is_workflow || recall_outcome.is_some()) {
-        // The response does not tell a recall from a compensation.
+        // The response does not tell a recall from an undo.
         return Some(format!("job {id} is already being canceled; `raftq why {id}` explains what remains"));
     }
 
@@ -121,8 +126,8 @@ fn is_running_workflow(operation: &Operation, response: &OperationResult) -> boo
 }
 
 /// Returns whether a cancel has left a job waiting, or a kill has left it running. That happens only to a workflow that
-/// compensates.
-fn is_compensating(operation: &Operation, status: Option<&JobStatus>) -> bool {
+/// undoes its steps.
+fn is_undoing(operation: &Operation, status: Option<&JobStatus>) -> bool {
     let Operation::Cancel(request) = operation else { return false };
     match status {
         Some(JobStatus::Queued | JobStatus::Blocked | JobStatus::Delayed | JobStatus::Reserved) => true,
@@ -220,8 +225,6 @@ pub fn print_counts(
         context.output.note(&note);
     }
     note_continued_workflows(context, total.continued_workflows);
-    note_started_workflows(context, total);
-    note_uncompensated(context, if target.dry_run { "would stop" } else { "stops" }, total.uncompensated_workflows);
     note_impossible_restarts(context, &action.operation, total);
     Ok(())
 }
@@ -241,19 +244,8 @@ fn note_impossible_restarts(context: &CliContext, operation: &Operation, forecas
     {
         context.output.note(&format!(
             "{} would not restart: a job must have a step named '{step}', must have stopped, and must not be \
-             compensating; `raftq show ID` lists its steps",
+             undoing; `raftq show ID` lists its steps",
             pluralize(count, "job")
-        ));
-    }
-}
-
-/// Warns of the workflows that a deletion would end halfway.
-pub fn note_started_workflows(context: &CliContext, forecast: &BulkAnswer) {
-    if let Some(count) = forecast.started_workflows {
-        let workflows = pluralize(count, "started workflow");
-        context.output.note(&format!(
-            "this would delete {workflows} without running any compensation; `raftq cancel` runs it, but only for a \
-             workflow that compensates on cancellation and has not failed"
         ));
     }
 }
@@ -265,16 +257,6 @@ pub fn note_continued_workflows(context: &CliContext, count: Option<u64>) {
         context.output.note(&format!(
             "this leaves {workflows} going on as newer jobs; to stop one, pass the ID of its first job to `raftq cancel`"
         ));
-    }
-}
-
-/// Warns of the workflows that a cancel ends halfway.
-pub fn note_uncompensated(context: &CliContext, verb: &str, count: Option<u64>) {
-    if let Some(count @ 1..) = count {
-        let workflows = pluralize(count, "started workflow");
-        context
-            .output
-            .note(&format!("this {verb} {workflows} without compensation, so completed steps are not undone"));
     }
 }
 

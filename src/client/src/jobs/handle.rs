@@ -151,7 +151,11 @@ impl<T> JobHandle<T> {
 
     /// Retries a workflow from this step, which runs again together with all later steps.
     pub async fn retry_from(&self, step: &str) -> Result<(), ClientError> {
-        self.client.endpoint(RetryJob(self.id)).body(&RetryRequest { from_step: Some(step.into()) }).execute().await
+        self.client
+            .endpoint(RetryJob(self.id))
+            .body(&RetryRequest { from_step: Some(step.into()), accept_code: false })
+            .execute()
+            .await
     }
 
     /// Deletes the job, unless a worker holds it.

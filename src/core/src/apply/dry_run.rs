@@ -4,22 +4,22 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    command::{BatchItem, CancelHow, Command, CommandRequest},
+    command::{BatchItem, Command, CommandRequest},
     ids::JobId,
-    job::Job,
     refusal::Refusal,
-    workflow::Compensation,
 };
 
 use crate::{
     commands::{
         archive,
         bury::{self, HoldAction},
-        cancel, delete, edit,
+        cancel,
+        delete::{self, PendingUndos},
+        edit,
         kick::{self, KickAction},
         priority,
         submit::{changed_inputs, depend},
-        workflow::{restarting_edit, retry_from},
+        workflow::{divergence, restarting_edit, retry_from},
     },
     context::{
         authorize,
@@ -36,8 +36,6 @@ pub struct Prediction {
     /// The job that the command acts on. For a workflow that has continued, this is not the requested job.
     pub job: JobId,
     pub changes_job: bool,
-    /// Whether the command ends a started workflow without its compensation.
-    pub abandons_workflow: bool,
 }
 
 /// A dry run of one action, which can span several commands. Each prediction takes the earlier ones into account.
@@ -48,7 +46,7 @@ pub struct DryRun {
 
 impl Prediction {
     fn new(job: JobId, changes_job: bool) -> Self {
-        Self { job, changes_job, abandons_workflow: false }
+        Self { job, changes_job }
     }
 }
 
@@ -71,11 +69,13 @@ impl DryRun {
         };
 
         let ids = match command {
-            Command::Delete { ids } => return Ok(self.predict_deletions(view, ids)),
+            Command::Delete { ids } => return Ok(self.predict_deletions(view, ids, PendingUndos::Reject)),
+            Command::ForceDelete { ids } => return Ok(self.predict_deletions(view, ids, PendingUndos::Discard)),
             Command::Kick { ids } => kick::dependency_order(view, ids),
             Command::Cancel { ids, .. }
             | Command::Bury { ids, .. }
             | Command::Priority { ids, .. }
+            | Command::AcceptCode { ids }
             | Command::Archive { ids } => ids.clone(),
             Command::Edit { id, .. }
             | Command::EditNeeds { id, .. }
@@ -122,17 +122,18 @@ impl DryRun {
         changed_inputs::outdated_jobs(view, jobs, lines, JobId(0), &|_| true)
     }
 
-    fn predict_deletions(&mut self, view: RequestView, ids: &[JobId]) -> Vec<Result<Prediction, Refusal>> {
-        let mut checks = delete::check(RequestView { predicted: &self.predicted, ..view }, ids, || true);
+    fn predict_deletions(
+        &mut self,
+        view: RequestView,
+        ids: &[JobId],
+        undos: PendingUndos,
+    ) -> Vec<Result<Prediction, Refusal>> {
+        let mut checks = delete::check(RequestView { predicted: &self.predicted, ..view }, ids, undos, || true);
 
         let predict = |id: &JobId| {
             checks.remove(id).unwrap_or(Err(Refusal::NotFound { id: *id }))?;
             self.predicted.jobs.insert(*id);
-            Ok(Prediction {
-                job: *id,
-                changes_job: true,
-                abandons_workflow: view.live_job(*id).is_some_and(Job::has_steps),
-            })
+            Ok(Prediction::new(*id, true))
         };
         ids.iter().map(predict).collect()
     }
@@ -173,7 +174,10 @@ impl DryRun {
 
 fn check(view: RequestView, command: &Command, id: JobId) -> Result<Prediction, Refusal> {
     let (target, changes_job) = match command {
-        Command::Cancel { how, .. } => return check_cancel(view, id, *how),
+        Command::Cancel { how, .. } => {
+            cancel::check(view, id, *how).map(|cancel| (cancel.target, cancel.action.changes_job()))
+        }
+        Command::AcceptCode { .. } => divergence::check_acceptance(view, id).map(|target| (target, true)),
         Command::Kick { .. } => {
             kick::check(view, id).map(|(target, action)| (target, !matches!(action, KickAction::Nothing(_))))
         }
@@ -193,15 +197,4 @@ fn check(view: RequestView, command: &Command, id: JobId) -> Result<Prediction, 
         other => panic!("a dry run cannot predict {other:?}"),
     }?;
     Ok(Prediction::new(target.id(), changes_job))
-}
-
-fn check_cancel(view: RequestView, id: JobId, how: CancelHow) -> Result<Prediction, Refusal> {
-    let cancellation = cancel::check(view, id, how)?;
-    let job = view.live_job(cancellation.target.id()).expect("only a live job can be canceled");
-    let changes_job = cancellation.action.changes_job();
-
-    // A failed workflow has already stopped.
-    let is_under_way = job.has_steps() && !job.awaits_retry();
-    let compensates = job.compensation() != Compensation::Off && how != CancelHow::Force;
-    Ok(Prediction { job: job.id, changes_job, abandons_workflow: changes_job && is_under_way && !compensates })
 }

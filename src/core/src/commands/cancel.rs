@@ -26,7 +26,7 @@ pub struct Cancellation {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum CancelAction {
-    /// The job has already been canceled, and has yet to complete its compensation.
+    /// The job is already undoing its steps.
     AwaitCompensation,
     /// The holder has already been asked to stop.
     AwaitHolder,
@@ -81,7 +81,7 @@ pub fn cancel_one(
     }
 
     if requested == CancelHow::Force {
-        context.change(target, |job, _| job.update_step_state(|state| state.compensation = Compensation::Off));
+        context.change(target, |job, _| job.skip_undos());
         context.expose_compensations(id);
     }
     if how != CancelHow::Waiting || recall::can_recall(context.state.rules(), &context.state.live[&id]) {
@@ -144,19 +144,21 @@ fn choose_action(rules: &Rules, job: &Job, how: CancelHow) -> Result<CancelActio
     })
 }
 
-/// Returns whether the job has already been canceled, and has yet to complete its compensation.
-/// That includes a failed compensation, which only a forced cancel discards.
+/// Returns whether the job is already undoing its steps or compensating. That includes a failed undo, which only a
+/// forced cancel discards.
 fn is_compensation_due(job: &Job) -> bool {
-    job.is_compensating() || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
+    job.is_winding_down() || (job.compensation() == Compensation::OnCancel && job.status() == Status::Canceling)
 }
 
 fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let principal = context.principal.clone();
-    let had_failed = context.live_job(target.id()).is_some_and(Job::awaits_retry);
+    let job = &context.state.live[&target.id()];
+    let discards_failure =
+        job.awaits_retry() && !(context.state.rules().workflows_keep_history && job.undoes_on_cancel());
     let queue = context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &principal, text));
-        if had_failed {
-            // The handler has already ended, so no step is left to fail.
+        if discards_failure {
+            // The handler has already ended, and has nothing to undo.
             job.cancel_rest(writer.clocks.wall);
         } else {
             job.cancel_or_compensate(writer.clocks.wall);
@@ -165,7 +167,7 @@ fn cancel_waiting(context: &mut ApplyContext, target: AuthorizedJob, reason: Opt
     });
 
     // Discarding a failed job does not remove the failure from the totals.
-    if had_failed && context.state.rules().canceled_failures_stay_counted {
+    if discards_failure && context.state.rules().canceled_failures_stay_counted {
         context.state.counters.ends.had_failed();
         context.state.totals.reclassify_as_failed(&queue);
     }

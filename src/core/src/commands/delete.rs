@@ -7,7 +7,7 @@ use raftq_types::{
     command::CancelHow,
     ids::{JobId, WallMs},
     job::{Job, Status},
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
     remainder::POSTPONED,
 };
 
@@ -23,9 +23,16 @@ use crate::{
     rows::{JobSpan, SubmittedSpec, keys, search::SearchTerm},
 };
 
-pub fn delete(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
+/// What a deletion does with a workflow that has pending undos.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum PendingUndos {
+    Reject,
+    Discard,
+}
+
+pub fn delete(context: &mut ApplyContext, ids: &[JobId], undos: PendingUndos) -> CommandResponse {
     let mut verdicts =
-        context.charge_to(Account::Checks, |context| check(context.view(), ids, || context.has_budget()));
+        context.charge_to(Account::Checks, |context| check(context.view(), ids, undos, || context.has_budget()));
     super::apply_to_each(context, ids, None, |context, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
             remove_loaded(context, found.target, found.ended);
@@ -51,12 +58,14 @@ pub struct DeletableJob {
 }
 
 /// Decides which jobs can be deleted. A dependency of an unfinished job can only be deleted together with that job.
-pub fn check(view: RequestView, ids: &[JobId], has_budget: impl Fn() -> bool) -> DeletionChecks {
+pub fn check(view: RequestView, ids: &[JobId], undos: PendingUndos, has_budget: impl Fn() -> bool) -> DeletionChecks {
     let mut verdicts = DeletionChecks::new();
     for id in ids {
         // Only a finished job has to be read, and no other job's deletion depends on it.
         let must_wait = !verdicts.is_empty() && !has_budget() && view.live_job(*id).is_none();
-        verdicts.entry(*id).or_insert_with(|| if must_wait { Err(POSTPONED) } else { check_deletable(view, *id) });
+        verdicts
+            .entry(*id)
+            .or_insert_with(|| if must_wait { Err(POSTPONED) } else { check_deletable(view, *id, undos) });
     }
 
     let mut retained: Vec<JobId> = verdicts.keys().copied().collect();
@@ -74,7 +83,7 @@ pub fn check(view: RequestView, ids: &[JobId], has_budget: impl Fn() -> bool) ->
     verdicts
 }
 
-fn check_deletable(view: RequestView, id: JobId) -> Result<DeletableJob, Refusal> {
+fn check_deletable(view: RequestView, id: JobId, undos: PendingUndos) -> Result<DeletableJob, Refusal> {
     let found = view.find_authorized(id)?;
     let job = found.job();
     if job.status() == Status::Canceling {
@@ -82,6 +91,10 @@ fn check_deletable(view: RequestView, id: JobId) -> Result<DeletableJob, Refusal
     }
     found.check_not_leased()?;
     deferred_children::check_deletion(view.state, job)?;
+    let is_protected = undos == PendingUndos::Reject && view.state.rules().workflows_keep_history;
+    if is_protected && !job.status().is_final() && job.owes_undos() {
+        return Err(StateCause::PendingUndos.into());
+    }
 
     let target = found.authorized();
     let brief = brief(job, true);

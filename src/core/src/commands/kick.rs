@@ -107,8 +107,20 @@ fn dependency_ids(view: RequestView, id: JobId) -> impl DoubleEndedIterator<Item
 }
 
 pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction), Refusal> {
-    let rules = view.state.rules();
     let found = view.find_current(id)?;
+    if let Some(name) = found.job().undone_step() {
+        return Err(StateCause::StepUndone { name: (&**name).into() }.into());
+    }
+    choose_action(view, found)
+}
+
+/// Like [`check`], for a workflow that discards the steps that it has undone.
+pub fn check_restart(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction), Refusal> {
+    choose_action(view, view.find_current(id)?)
+}
+
+fn choose_action(view: RequestView, found: FoundJob) -> Result<(AuthorizedJob, KickAction), Refusal> {
+    let rules = view.state.rules();
     let target = found.authorized();
 
     let action = match found {
@@ -172,6 +184,7 @@ fn revive(context: &mut ApplyContext, job: Box<Job>, deps: Box<[Dependency]>) ->
 fn is_held_back(view: RequestView, job: &Job) -> bool {
     match job.status() {
         Status::Buried | Status::Delayed => true,
+        Status::Queued if job.divergence().is_some() => true,
         Status::Queued => view.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
         _ => false,
     }

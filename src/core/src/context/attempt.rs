@@ -167,9 +167,10 @@ pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
     }
 
     writer.give_up();
+    // A job with work to undo stays live whatever the policy, because only that job can undo it.
+    let stays_live = job.is_compensating() || (writer.rules.workflows_keep_history && job.owes_undos());
     match job.policy.on_failure.action() {
-        // An unfinished compensation stays live whatever the policy, because no parent is left to handle its failure.
-        OnFailure::Error if !job.is_compensating() => fail(job, writer),
+        OnFailure::Error if !stays_live => fail(job, writer),
         OnFailure::Error | OnFailure::Bury => job.wait.suspend(Suspension::Failed),
     }
 }

@@ -46,6 +46,7 @@ struct JobBeforeEdit {
     reservation: Option<ReservedCapacity>,
     changed_at: WallMs,
     is_compensating: bool,
+    is_undoing: bool,
     has_final_run: bool,
 }
 
@@ -62,6 +63,7 @@ struct JobChange {
     attempt: Option<PendingAttempt>,
     ended_lease: Option<EndedLease>,
     begins_compensation: bool,
+    /// Also true if the job begins to undo its steps.
     begins_final_run: bool,
     child_cancellation: CancelHow,
     give_up_reason: Option<&'static str>,
@@ -250,6 +252,9 @@ impl UnindexedJob<'_> {
         apply_dependency_outcomes(self.job, self.dependencies, &mut self.writer);
         self.report_lease_activity();
 
+        // A failed dependency can also begin the undo.
+        let begins_undo = self.job.is_undoing() && !self.before.is_undoing;
+
         let Self { job, writer, before, .. } = self;
         let has_lease_ended = before.lease.is_some() && job.lease().is_none();
         JobChange {
@@ -258,7 +263,7 @@ impl UnindexedJob<'_> {
             ended_lease: has_lease_ended
                 .then(|| EndedLease { recorded: writer.recorded_lease, shape: job.shape.clone() }),
             begins_compensation,
-            begins_final_run,
+            begins_final_run: begins_final_run || begins_undo,
             child_cancellation,
             give_up_reason: writer.give_up_reason,
             failure_limit: job.policy.max_fails.filter(|_| writer.give_up_reason.is_some() && job.has_failed()),
@@ -293,6 +298,7 @@ impl JobBeforeEdit {
             }),
             changed_at: job.changed_at,
             is_compensating: job.is_compensating(),
+            is_undoing: job.is_undoing(),
             has_final_run: job.final_run().is_some(),
         }
     }

@@ -1,4 +1,4 @@
-//! Lets a job's work come to rest before its final run.
+//! Lets a job's work come to rest before its final run or its undos.
 //!
 //! A handler that undid a child's work while the child was still running could refund before the charge. A step with
 //! children is therefore treated like a running step: it is asked to stop, and keeps its outcome if it succeeds anyway.
@@ -20,7 +20,7 @@ impl ApplyContext<'_> {
     /// Stops the waits of a job whose final run has become due, and suspends the job while children are left.
     pub fn prepare_final_run(&mut self, id: JobId, how: CancelHow) {
         let Some(job) = self.live_job(id).filter(|job| job.lease().is_none()) else { return };
-        let is_canceled = job.is_compensating();
+        let closes_waits = job.is_winding_down();
         let mut interrupted: Vec<_> = job.running_steps().iter().map(|step| step.name.clone()).collect();
 
         let waits = self.state.waits.of_job(id).filter(|(_, wait)| wait.role != WaitRole::Compensation);
@@ -29,7 +29,7 @@ impl ApplyContext<'_> {
             interrupted.push(name);
             if step_type == StepType::Children {
                 self.state.waits.stop_children(&mut self.state.changes, step, how);
-            } else if is_canceled {
+            } else if closes_waits {
                 self.close_wait(step, how);
                 self.mark_canceled(step);
             }
@@ -61,6 +61,6 @@ impl ApplyContext<'_> {
     }
 
     pub(super) fn has_stopping_final_run(&self, job: &Job) -> bool {
-        self.state.rules().final_runs_follow_work && job.final_run().is_some()
+        self.state.rules().final_runs_follow_work && (job.final_run().is_some() || job.is_undoing())
     }
 }

@@ -63,6 +63,12 @@ impl ApplyContext<'_> {
 
     /// Finishes a failed job as if its policy had been `error`. Its failure hook does not run a second time.
     pub fn finish_failed_job(&mut self, id: JobId) {
+        // The index of failed jobs cannot depend on the feature level, so an older job leaves it only now.
+        if self.state.rules().workflows_keep_history && self.state.live[&id].outlasts_failure_limits() {
+            return self
+                .change_silently(AuthorizedJob::system(id), |job, _| job.step_state_mut().replay.is_strict = true);
+        }
+
         self.reported_failure = Some(id);
         self.change(AuthorizedJob::system(id), |job, writer| {
             attempt::append_reason(job, writer, REASON_SOURCE, "the queue no longer keeps this failed job for a retry");

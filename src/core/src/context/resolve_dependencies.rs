@@ -17,7 +17,14 @@ pub fn apply_dependency_outcomes(job: &mut Job, deps: &[Dependency], writer: &mu
         return;
     }
 
-    match evaluate(deps, job.current()) {
+    // A retried job can wait for its dependencies again, but needs none of them to undo its steps.
+    let state = if job.is_undoing() { DependencyState::Satisfied } else { evaluate(deps, job.current()) };
+    match state {
+        DependencyState::Failed(dep) if job.pending_undos() > 0 => {
+            let text = dep.failure_message(writer.rules);
+            attempt::append_reason(job, writer, DEPENDENCY, &text);
+            job.cancel_or_compensate(writer.clocks.wall);
+        }
         DependencyState::Failed(dep) => fail(job, dep, writer),
         // The end of the delay is another change, which evaluates the dependencies again.
         _ if job.status() == Status::Delayed => {}

@@ -30,7 +30,9 @@ pub fn is_reusable(job: &Job, memberships: &[Membership], rules: &Rules) -> bool
     let can_deliver = match job.status() {
         Status::Canceling | Status::Canceled => false,
         Status::Error => job.is_unrepeatable(rules),
-        _ => !job.is_compensating() && job.lease().is_none_or(|lease| !lease.cancel_after),
+        _ => {
+            !job.is_winding_down() && job.undone_step().is_none() && job.lease().is_none_or(|lease| !lease.cancel_after)
+        }
     };
     can_deliver && !is_displaced(job, memberships)
 }

@@ -1,10 +1,22 @@
-//! Queries on the open waits of workflows.
+//! Queries on workflows and their open waits.
+
+use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{ids::JobId, workflow::Child};
 
 use crate::{query::read_budget, state::State};
 
 impl State {
+    /// Returns the workflows of each queue whose code has diverged from their history.
+    pub fn diverged_jobs(&self) -> impl Iterator<Item = (&Arc<str>, &BTreeSet<JobId>)> {
+        self.indexes.queues().map(|(queue, index)| (queue, &index.diverged))
+    }
+
+    /// Returns the workflows of each queue that have failed to undo their steps.
+    pub fn failed_undos(&self) -> impl Iterator<Item = (&Arc<str>, &BTreeSet<JobId>)> {
+        self.indexes.queues().map(|(queue, index)| (queue, &index.failed_undos))
+    }
+
     /// Returns whether the queue has a job that could use the slot of a run that is only waiting.
     pub fn has_ready_jobs(&self, queue: &str) -> bool {
         !self.is_paused(queue) && self.indexes.ready(queue).next().is_some()

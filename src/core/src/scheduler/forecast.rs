@@ -89,7 +89,8 @@ impl ClaimForecast<'_> {
     /// Returns whether a further claim might receive a job from this queue.
     pub fn has_jobs(&self, queue: &str) -> bool {
         let queues = [Arc::<str>::from(queue)];
-        let claim = Claim { steps: true, step_outcomes: true, ..Claim::of("", ClaimTarget::Queues(Vec::new())) };
+        let claim =
+            Claim { steps: true, step_outcomes: true, undo: true, ..Claim::of("", ClaimTarget::Queues(Vec::new())) };
         let capacity = Capacity::default();
         let search = Search { tentative: &self.tentative, ..Search::new(self.state, &claim, &capacity) };
         // A claim without named resources does not see the lots that need them.

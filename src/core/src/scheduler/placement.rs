@@ -170,6 +170,7 @@ fn claim_accepts_shape(claim: &Claim, shape: &JobShape) -> bool {
     claim.resource_groups.as_ref().is_none_or(is_in)
         && (claim.steps || !shape.has_steps)
         && (claim.step_outcomes || !shape.needs_outcome_worker)
+        && (claim.undo || !shape.needs_undo_worker)
         && (!claim.gpu_jobs_only || shape.resources.contains_key(GPU))
 }
 

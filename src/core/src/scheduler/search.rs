@@ -212,6 +212,7 @@ impl<'a> Search<'a> {
             Label::Excluded(workers) => !self.state.is_excluded(workers, &self.claim.worker, self.claim.pool),
             Label::Steps => self.claim.steps,
             Label::StepOutcomes => self.claim.step_outcomes,
+            Label::Undo => self.claim.undo,
             Label::Limit(limit) => !self.tentative.exhausts(self.state, limit),
             Label::Queue(..) | Label::Kind(_) | Label::Tenant(..) | Label::Profile(..) => true,
         }

@@ -84,6 +84,8 @@ pub struct QueueIndex {
     pub blocked: PriorityJobSet,
     /// The failed jobs that retention can finish, by the time of their last change.
     pub failed: BTreeSet<(WallMs, JobId)>,
+    pub failed_undos: BTreeSet<JobId>,
+    pub diverged: BTreeSet<JobId>,
     pub states: StateCounts,
 }
 
@@ -440,9 +442,15 @@ impl QueueIndex {
         if status == Status::Blocked {
             self.blocked.insert(job.priority(), job.id);
         }
-        // A failed compensation still owes its work, so retention must not finish it.
-        if job.awaits_retry() && !job.is_compensating() {
+        let is_strict = job.step_state().is_some_and(|state| state.replay.is_strict);
+        if job.awaits_retry() && !job.is_compensating() && !(is_strict && job.outlasts_failure_limits()) {
             self.failed.insert((job.changed_at, job.id));
+        }
+        if job.awaits_retry() && job.is_winding_down() {
+            self.failed_undos.insert(job.id);
+        }
+        if job.divergence().is_some() {
+            self.diverged.insert(job.id);
         }
     }
 
@@ -458,6 +466,10 @@ impl QueueIndex {
         }
         if job.awaits_retry() {
             self.failed.remove(&(job.changed_at, job.id));
+            self.failed_undos.remove(&job.id);
+        }
+        if job.divergence().is_some() {
+            self.diverged.remove(&job.id);
         }
     }
 

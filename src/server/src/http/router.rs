@@ -62,6 +62,7 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::ShowGraph, _>(graph::graph)
         .route::<api::ShowLog, _>(read::log)
         .route::<api::ListSteps, _>(steps::list)
+        .route::<api::ReadHistory, _>(steps::history)
         .route::<api::SummarizeSteps, _>(steps::summary)
         .route::<api::ListDependencies, _>(results::dependencies)
         .route::<api::SendSignal, _>(steps::signal)

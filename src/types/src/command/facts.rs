@@ -57,12 +57,12 @@ impl Command {
             Self::Worker(change) => change.facts(),
 
             Self::Cancel { .. } => facts("cancel", ChangeJobs, Negligible),
-            Self::Kick { .. } | Self::RetryFrom { .. } => facts("kick", ChangeJobs, Small),
+            Self::AcceptCode { .. } | Self::Kick { .. } | Self::RetryFrom { .. } => facts("kick", ChangeJobs, Small),
             Self::Bury { .. } => facts("bury", ChangeJobs, Negligible),
             Self::Priority { .. } => facts("priority", ChangeJobs, Negligible),
             Self::Archive { .. } => facts("archive", ChangeJobs, Negligible),
             Self::Autoarchive(_) => facts("archive", OperateAll, Negligible),
-            Self::Delete { .. } => facts("delete", ChangeJobs, Negligible),
+            Self::Delete { .. } | Self::ForceDelete { .. } => facts("delete", ChangeJobs, Negligible),
             Self::Edit { .. } | Self::EditNeeds { .. } | Self::EditAndRestart { .. } => {
                 facts("edit", ChangeJobs, Large)
             }

@@ -1,10 +1,18 @@
 //! Keeps a command out of the log while a member may be unable to decode it, because that member would stop.
 
 use crate::{
-    command::{Command, ScheduleChange},
+    command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange},
     feature_level::FeatureLevel,
     refusal::{Refusal, StateCause},
 };
+
+const UNDOS: &str = "undoing steps";
+
+impl LeaseAction {
+    pub fn has_history_report(&self) -> bool {
+        self.modifiers().any(|modifier| matches!(modifier, LeaseActionModifier::History(_)))
+    }
+}
 
 impl Command {
     /// Rejects a command that uses a feature of the newest level, unless that level is active.
@@ -33,6 +41,10 @@ impl Command {
             {
                 Some("keys")
             }
+            Self::AcceptCode { .. } => Some("accepting new code"),
+            Self::ForceDelete { .. } => Some("a forced deletion"),
+            Self::Claim(claim) | Self::Leases { claim: Some(claim), .. } if claim.undo => Some(UNDOS),
+            Self::Leases { items, .. } if items.iter().any(|item| item.action.has_history_report()) => Some(UNDOS),
             _ => None,
         }
     }

@@ -302,6 +302,14 @@ pub enum Command {
         restates_needs: bool,
         step: Arc<str>,
     },
+    /// Lets diverged workflows continue with the code that is deployed. Requires feature level 16.
+    AcceptCode {
+        ids: Vec<JobId>,
+    },
+    /// Like [`Self::Delete`], but also deletes workflows that have pending undos. Requires feature level 16.
+    ForceDelete {
+        ids: Vec<JobId>,
+    },
 }
 
 /// A member that leaves its batch, and the member that takes its place, if any.
@@ -433,6 +441,8 @@ impl Command {
             | Self::Bury { ids, .. }
             | Self::Priority { ids, .. }
             | Self::Archive { ids }
+            | Self::AcceptCode { ids }
+            | Self::ForceDelete { ids }
             | Self::Delete { ids } => Some(ids),
             _ => None,
         }
@@ -447,7 +457,7 @@ pub enum CancelHow {
     Kill,
     /// Lets the running op finish and cancels the remaining ops.
     AfterOp,
-    /// Like `Kill`, but a workflow does not compensate. Requires feature level 13.
+    /// Like `Kill`, but a workflow does not undo its steps. Requires feature level 13.
     Force,
 }
 

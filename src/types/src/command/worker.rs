@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use serde::{Deserialize, Serialize};
 
 use super::receipt::Receipt;
-use super::workflow::{NewSteps, RunReport};
+use super::workflow::{HistoryReport, NewSteps, RunReport};
 use crate::{
     access::job_credential::CredentialKey,
     codec::extension::extended_layout,
@@ -59,13 +59,15 @@ pub struct Claim {
     pub step_outcomes: bool,
     /// See [`crate::job::LeaseOwner::credential_key`].
     pub credential_key: Option<CredentialKey>,
+    /// Whether the worker supports undos and strict replays. Requires feature level 16.
+    pub undo: bool,
 }
 
 extended_layout!(Claim {
     worker, host, pid, pool, wanted, kinds, resource_groups, max, lease_ms, start, [free]
 } adds {
     (named_resources, largest_first), start_rerunnable, instance, steps, gpu_ids, gpu_jobs_only, rivals, step_outcomes,
-    credential_key
+    credential_key, undo
 });
 
 impl Claim {
@@ -93,6 +95,7 @@ impl Claim {
             rivals: Vec::new(),
             step_outcomes: false,
             credential_key: None,
+            undo: false,
         }
     }
 
@@ -325,6 +328,8 @@ pub enum LeaseActionModifier {
     /// Accompanies `Continue`. The new job has the old job's options, except those that its spec states. Requires
     /// feature level 15.
     Inherit(BTreeSet<StatedOption>),
+    /// Requires feature level 16.
+    History(Box<HistoryReport>),
 }
 
 /// The options for which a [`Spec`] does not show whether it has a default or its author's choice.
@@ -445,5 +450,7 @@ pub struct FailureDetails<'a> {
     pub report: &'a FinishReport,
     /// See [`LeaseActionModifier::RaisedByHandler`].
     pub raised_by_handler: bool,
+    /// See [`HistoryReport::step_failed`].
+    pub step_failed: bool,
     pub receipt: Option<&'a Receipt>,
 }

@@ -1,6 +1,9 @@
 //! The steps and signals that commands add to a workflow.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -8,6 +11,7 @@ use crate::{
     command::BatchItem,
     job::{
         Json,
+        replay_rules::Divergence,
         workflow::{ROW_BYTES, StepType, signal_bytes, value_bytes},
     },
     limits::{self, check_count, check_name, check_range, check_text},
@@ -81,6 +85,19 @@ pub struct RunReport {
     pub compensates_on_cancel: bool,
     /// Whether a suspension requeues the job immediately.
     pub resumes: bool,
+}
+
+/// What a `record`, a `suspend` or a failure states about undos and the replay. Requires feature level 16.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HistoryReport {
+    /// The steps that have an undo.
+    pub undos: Vec<Arc<str>>,
+    /// The digests of the call's `children` steps, by name.
+    pub digests: BTreeMap<Arc<str>, Box<str>>,
+    /// Accompanies a `suspend` without steps.
+    pub diverged: Option<Divergence>,
+    /// Whether the failure is a step's error that the handler has passed on.
+    pub step_failed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -160,6 +177,21 @@ impl RunReport {
             check_name("running.name", &step.name)?;
             check_range("running.retries", step.retries.unwrap_or(0), 0, limits::RETRIES_MAX)
         })
+    }
+}
+
+impl HistoryReport {
+    pub fn check(&self) -> Result<(), Refusal> {
+        check_count("undos", self.undos.len(), limits::STEPS_MAX as usize)?;
+        for name in &self.undos {
+            check_name("undos", name)?;
+            // The undo is recorded as a step whose name contains this one.
+            check_text("undos", Some(name), limits::NAME_BYTES_MAX - "undo()".len())?;
+        }
+        for digest in self.digests.values() {
+            check_text("steps.digest", Some(digest), limits::STEP_DIGEST_BYTES_MAX)?;
+        }
+        self.diverged.as_ref().map_or(Ok(()), Divergence::check)
     }
 }
 

@@ -92,11 +92,15 @@ pub struct LeaseOwner {
     pub step_outcomes: bool,
     /// Present if the holder gives its commands credentials. Requires feature level 16.
     pub credential_key: Option<CredentialKey>,
+    /// Whether the claim declared support for undos. Requires feature level 16.
+    pub undo: bool,
 }
 
-extended_layout!(LeaseOwner { worker, host, pid, [leader_term] } adds { prefetched, instance, step_outcomes, credential_key });
+extended_layout!(LeaseOwner {
+    worker, host, pid, [leader_term]
+} adds { prefetched, instance, step_outcomes, credential_key, undo });
 
-order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance, step_outcomes, credential_key);
+order_by!(LeaseOwner: worker, host, pid, leader_term, prefetched, instance, step_outcomes, credential_key, undo);
 
 /// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -192,8 +192,12 @@ impl Job {
         }
 
         let needs_outcome_worker = self.needs_outcome_worker();
-        if self.shape.needs_outcome_worker != needs_outcome_worker {
-            Arc::make_mut(&mut self.shape).needs_outcome_worker = needs_outcome_worker;
+        let needs_undo_worker = self.needs_undo_worker();
+        if (self.shape.needs_outcome_worker, self.shape.needs_undo_worker) != (needs_outcome_worker, needs_undo_worker)
+        {
+            let shape = Arc::make_mut(&mut self.shape);
+            shape.needs_outcome_worker = needs_outcome_worker;
+            shape.needs_undo_worker = needs_undo_worker;
         }
     }
 
@@ -340,6 +344,7 @@ impl Job {
         self.update_workflow(Workflow::begin_run);
         self.update_step_state(StepState::begin_run);
         self.set_outcome_worker(lease.holder.step_outcomes);
+        self.adapt_compensation(lease.holder.undo);
         self.reserve(lease, wall);
         if start {
             self.start(wall);

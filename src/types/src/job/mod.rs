@@ -14,11 +14,13 @@ mod lease;
 mod lifecycle;
 pub(crate) mod lineage;
 pub(crate) mod mailbox;
+pub(crate) mod replay_rules;
 mod start_deadline;
 mod state;
 pub(crate) mod step_state;
 mod stored_wait;
 mod successors;
+pub(crate) mod undo;
 mod wait;
 pub(crate) mod workflow;
 
@@ -220,7 +222,7 @@ pub struct JobShape {
     pub time_floor_s: u64,
     pub resources: ResourceRequests,
     pub tenant: Option<Arc<str>>,
-    /// [`Job::update_shape`] maintains this field, `has_steps` and `needs_outcome_worker`.
+    /// [`Job::update_shape`] maintains this field, `has_steps`, `needs_outcome_worker` and `needs_undo_worker`.
     pub loss_history: LossHistory,
     /// Whether the current op has steps, so that only a worker that can replay them may claim the job.
     pub has_steps: bool,
@@ -228,15 +230,17 @@ pub struct JobShape {
     pub failed_on: Option<Arc<WorkerDevices>>,
     /// See [`Job::needs_outcome_worker`].
     pub needs_outcome_worker: bool,
+    /// See [`Job::needs_undo_worker`].
+    pub needs_undo_worker: bool,
 }
 
 extended_layout!(JobShape {
     queue, limits, needs, needs_override, [resource_group], ram_floor_mb, time_floor_s
-} adds { (resources, tenant), loss_history, has_steps, failed_on, needs_outcome_worker });
+} adds { (resources, tenant), loss_history, has_steps, failed_on, needs_outcome_worker, needs_undo_worker });
 
 order_by!(
     JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s, resources, tenant,
-    loss_history, has_steps, failed_on, needs_outcome_worker
+    loss_history, has_steps, failed_on, needs_outcome_worker, needs_undo_worker
 );
 
 /// Whether workers were lost while they ran the current op. The op may be what crashed them.

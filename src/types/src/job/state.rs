@@ -120,13 +120,13 @@ impl Job {
         }
     }
 
-    /// Returns whether the job's delay follows a failed attempt. A snooze is not a failure.
+    /// Returns whether the job's delay follows a failed attempt or a divergence. A snooze is not a failure.
     fn is_backing_off(&self) -> bool {
         let last = self.current_op().runs().last.as_ref();
         let has_failed =
             last.is_some_and(|last| matches!(last.ended_by, LeaseEnd::FinishedFailure | LeaseEnd::Expired));
         let Some(NotBefore::Cluster(until)) = self.wait.not_before else { return false };
-        has_failed || self.step_backoffs().iter().any(|backoff| backoff.until == until)
+        has_failed || self.divergence().is_some() || self.step_backoffs().iter().any(|backoff| backoff.until == until)
     }
 }
 

@@ -5,7 +5,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::workflow::{StepType, Workflow};
+use super::{
+    replay_rules::ReplayRules,
+    undo::{UndoCause, UndoState},
+    workflow::{StepType, Workflow},
+};
 use crate::{
     codec::extension::extended_layout,
     command::receipt::EmittedValues,
@@ -55,6 +59,9 @@ pub struct StepState {
     pub has_late_signal: bool,
     /// Whether the handler has begun to compensate, and has not moved on to other work since.
     pub is_undoing: bool,
+    /// Requires feature level 16, as does `undo`.
+    pub replay: ReplayRules,
+    pub undo: UndoState,
 }
 
 extended_layout!(StepState {
@@ -62,7 +69,7 @@ extended_layout!(StepState {
     compensation
 } adds {
     (received, emitted, backoffs, resumes_at, has_reserve, lost_final_runs, run), interrupted, has_late_signal,
-    is_undoing
+    is_undoing, replay, undo
 });
 
 /// What the cluster knows about the latest run. Each grant starts over.
@@ -146,6 +153,10 @@ impl StepState {
         self.final_run = None;
         self.interrupted = None;
         self.has_late_signal = false;
+        self.replay.clear_divergence();
+        self.replay.holds_signals = false;
+        self.undo.cause = None;
+        self.undo.is_skipped = false;
         self.backoffs.clear();
         if self.compensation == Compensation::Begun {
             self.compensation = Compensation::OnCancel;
@@ -230,7 +241,8 @@ impl Job {
 
     /// Returns the maximum number of the job's steps.
     pub fn step_limit(&self) -> u32 {
-        limits::STEPS_MAX + if self.has_reserve() { limits::RESERVE_STEPS } else { 0 }
+        let undo_rows = self.step_state().map_or(0, |state| state.undo.rows);
+        limits::STEPS_MAX + undo_rows + if self.has_reserve() { limits::RESERVE_STEPS } else { 0 }
     }
 
     /// Returns whether outcomes of this size fit into the job's history. Signals cannot use the reserve.
@@ -263,9 +275,9 @@ impl Job {
         }
     }
 
-    /// Returns the lowest retry limit of the running steps that have one.
+    /// Returns the lowest retry limit of the running steps that have one. An undo has the job's retries.
     pub fn step_retries(&self) -> Option<u32> {
-        self.running_steps().iter().filter_map(|step| step.retries).min()
+        self.running_steps().iter().filter_map(|step| step.retries).min().filter(|_| !self.is_undoing())
     }
 
     /// Returns the number of retries that apply to the current attempt.
@@ -293,7 +305,7 @@ impl Job {
 
     /// Returns whether the job gets a final run if it runs out of attempts now.
     pub fn has_earned_final_run(&self) -> bool {
-        let Some(state) = self.step_state() else { return false };
+        let Some(state) = self.step_state().filter(|_| !self.is_undoing()) else { return false };
         let is_workflow = self.workflow().is_some_and(Workflow::has_steps)
             || !state.running.is_empty()
             || state.compensation != Compensation::Off;
@@ -308,14 +320,18 @@ impl Job {
         self.compensation() == Compensation::Begun
     }
 
-    /// Cancels a job that has no lease, or queues it for a final run if its handler compensates on cancellation.
+    /// Cancels a job that has no lease, or queues it to undo its steps or to compensate first.
     pub fn cancel_or_compensate(&mut self, wall: WallMs) {
+        if self.pending_undos() > 0 {
+            return self.begin_undo(UndoCause::Canceled);
+        }
         if self.compensation() != Compensation::OnCancel {
             return self.cancel_rest(wall);
         }
         let state = self.step_state_mut();
         state.compensation = Compensation::Begun;
         state.begin_final_run(FinalRun::canceled());
+        state.replay.clear_divergence();
         self.update_workflow(|workflow| workflow.is_suspended = false);
         self.wait.suspension = None;
         self.wait.set_not_before(None);

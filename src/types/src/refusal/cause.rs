@@ -172,7 +172,7 @@ pub enum StateCause {
     },
     /// The lease holder was told to stop the job, and the job's grace period is over.
     GraceExpired,
-    /// The job already has this step, with another type or another number of children.
+    /// The job already has this step, with another type or other children.
     StepChanged {
         name: Box<str>,
     },
@@ -258,6 +258,17 @@ pub enum StateCause {
     },
     /// The workflow is in no state from which an edit can restart it.
     NotRestartable,
+    /// The workflow has steps that it has yet to undo. Requires feature level 16, as do the next three causes.
+    PendingUndos,
+    /// The workflow has undone this step, so no run can continue after it.
+    StepUndone {
+        name: Box<str>,
+    },
+    NotDiverged,
+    /// Workflow `id` has the unique key and receives signals, and the conflict policy would start a second one.
+    KeyOfEntity {
+        id: JobId,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.

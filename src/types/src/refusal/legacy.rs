@@ -159,6 +159,10 @@ texts!(StateCause {
     NoBatch { group } => "there is no batch of group {group}",
     NodeIsBehind => "the node is still catching up with the cluster; retry shortly",
     NoStep { name } => "the job has no step {name}",
+    PendingUndos => "the workflow has pending undos",
+    StepUndone { name } => "step {name} was undone",
+    NotDiverged => "the job has not diverged",
+    KeyOfEntity { id } => "workflow {id} receives signals under this key",
     NoUniqueJob { name } => "no live job has the key {name}",
     BudgetSpent => "the cluster is busy with other work; retry shortly",
 });

@@ -317,7 +317,19 @@ fn describe_state(cause: &StateCause) -> String {
         }
         StateCause::JobTooLarge { max } => format!("spec, outputs and results of a job must have at most {max} bytes"),
         StateCause::StepChanged { name } => format!(
-            "step '{name}' was recorded with another type or number of children; rename the step, or rerun the job"
+            "step '{name}' was recorded with another type or other children; restore the code, or use `raftq retry --from`"
+        ),
+        StateCause::PendingUndos => {
+            "the workflow has pending undos; run them with `raftq cancel`, or discard them with --force".to_owned()
+        }
+        StateCause::StepUndone { name } => format!(
+            "cannot continue the workflow: step '{name}' was undone; use `raftq retry --from` with that step or an \
+             earlier one, or `raftq rerun`"
+        ),
+        StateCause::NotDiverged => "cannot accept new code: the job has not diverged from its history".to_owned(),
+        StateCause::KeyOfEntity { id } => format!(
+            "workflow {id} receives signals under this unique key, and the conflict policy would start a second one; \
+             signal, retry or cancel that job instead"
         ),
         StateCause::NoStep { name } => format!("the job has recorded no step '{name}'; `raftq show` lists its steps"),
         StateCause::NoUniqueJob { name } => {

@@ -212,6 +212,7 @@ fn check_modifier(modifier: &LeaseActionModifier) -> Result<(), Refusal> {
         LeaseActionModifier::FailedSteps(names) => check_count("failed_steps", names.len(), limits::STEPS_MAX as usize),
         LeaseActionModifier::Receipt(receipt) => receipt.check(),
         LeaseActionModifier::Run(report) => report.check(),
+        LeaseActionModifier::History(report) => report.check(),
         LeaseActionModifier::Log { entries, .. } => entries.iter().try_for_each(crate::command::NewLogEntry::check),
         LeaseActionModifier::DelayLimit { delay_ms, .. } => {
             check_range("delay_limit.delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)

@@ -138,6 +138,7 @@ impl Model {
                 | LeaseActionModifier::Receipt(_)
                 | LeaseActionModifier::Continue
                 | LeaseActionModifier::Inherit(_)
+                | LeaseActionModifier::History(_)
                 | LeaseActionModifier::RaisedByHandler
                 | LeaseActionModifier::Log { .. },
             ) => {

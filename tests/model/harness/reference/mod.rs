@@ -242,6 +242,8 @@ impl Model {
             | Command::SignalByKey { .. }
             | Command::SignalStep { .. }
             | Command::EditAndRestart { .. }
+            | Command::AcceptCode { .. }
+            | Command::ForceDelete { .. }
             | Command::RetryFrom { .. } => {
                 unreachable!("workflows/ has the tests of steps")
             }

@@ -155,6 +155,7 @@ pub fn invalid_call(action: &LeaseAction) -> InvalidField {
             | LeaseActionModifier::Receipt(_)
             | LeaseActionModifier::Continue
             | LeaseActionModifier::Inherit(_)
+            | LeaseActionModifier::History(_)
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. },
         ) => {

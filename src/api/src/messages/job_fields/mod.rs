@@ -24,7 +24,7 @@ pub enum Source {
 pub enum FieldDisplay {
     /// Listings include the field by default.
     Summary,
-    /// Few jobs have this count, so a full job omits it if it is 0.
+    /// Few jobs have this count or flag, so a full job omits it if it is 0 or false.
     OmitZero,
     /// Few jobs have this field, so the JSON omits it instead of writing null.
     OmitNull,

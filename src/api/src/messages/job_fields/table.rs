@@ -285,6 +285,12 @@ fields!(getters use doc, job, spec; {
     #[schemars(with = "JobId", transform = schema::selectable_marker)]
     failure_owner: Option<JobId> = FailureOwner, display [Dedicated, OmitNull],
         from Job => job.failure_owner();
+    /// Whether the workflow's code does not repeat its history. A full job omits this flag if it is false.
+    diverged: bool = Diverged, display [OmitZero, Derived, Dedicated],
+        from Job => job.divergence().is_some();
+    /// The number of the workflow's steps whose undo has not run. A full job omits this count if it is 0.
+    pending_undos: u32 = PendingUndos, display [OmitZero, Derived, Dedicated],
+        from Job => job.pending_undos();
     /// The start deadline, as in the spec. Omitted if unset.
     #[schemars(with = "u64", transform = schema::selectable_marker)]
     expire_ms: Option<u64> = ExpireMs, display [OmitNull],

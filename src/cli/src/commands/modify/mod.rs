@@ -5,7 +5,7 @@ mod hold;
 mod retry;
 mod row_patch;
 
-use raftq_api::CancelRequest;
+use raftq_api::{CancelRequest, DeleteRequest};
 
 pub use self::{
     edit::{EditArgs, edit},
@@ -31,7 +31,7 @@ pub struct CancelArgs {
     /// Let the running op finish, and cancel the remaining ops
     #[arg(long)]
     after_op: bool,
-    /// Like --kill, and also skip or stop the compensation of workflows
+    /// Like --kill, and also skip or stop the undos of workflows
     #[arg(long, conflicts_with = "after_op")]
     force: bool,
     /// Reason to record with each job [default: none]
@@ -43,6 +43,9 @@ pub struct CancelArgs {
 pub struct DeleteArgs {
     #[command(flatten)]
     select: RequiredSelector,
+    /// Also delete workflows that have pending undos, which then never run
+    #[arg(long)]
+    force: bool,
 }
 
 #[derive(Debug, clap::Args)]
@@ -74,7 +77,8 @@ pub async fn delete(context: &CliContext, mut args: DeleteArgs) -> CliResult {
     lookup::check_selection(context, &args.select.selection).await?;
     args.select.selection.archived |= args.select.selection.is_by_property();
 
-    apply(context, &args.select, &JobAction::new(Operation::Delete, "delete", "delete --state canceled")).await
+    let operation = Operation::Delete(DeleteRequest { force: args.force });
+    apply(context, &args.select, &JobAction::new(operation, "delete", "delete --state canceled")).await
 }
 
 pub async fn archive(context: &CliContext, args: ArchiveArgs) -> CliResult {

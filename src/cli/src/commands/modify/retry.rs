@@ -30,6 +30,10 @@ pub struct RetryArgs {
     /// state, selects only failed jobs [default: continue where the workflow failed]
     #[arg(long, value_name = "STEP", value_parser = units::parse_name)]
     from: Option<String>,
+    /// Let diverged workflows continue with the deployed code, which need not repeat their stored steps. A step that the
+    /// code has renamed runs again
+    #[arg(long, conflicts_with_all = ["from", "failed", "since", "until"])]
+    accept_code: bool,
 }
 
 impl RetryArgs {
@@ -49,9 +53,14 @@ impl RetryArgs {
 
 pub async fn retry(context: &CliContext, args: RetryArgs) -> CliResult {
     let from = args.from.clone();
+    let accept_code = args.accept_code;
     let select = args.into_selector();
     lookup::check_selection(context, &select.selection).await?;
 
+    if accept_code {
+        let operation = Operation::AcceptCode(RetryRequest { accept_code, from_step: None });
+        return apply(context, &select, &JobAction::new(operation, "retry", "retry --accept-code")).await;
+    }
     if select.dry_run {
         return Box::pin(retry_selected(context, select, from)).await;
     }
@@ -81,7 +90,7 @@ async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str)
         ));
     }
 
-    let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()) });
+    let operation = Operation::RetryFrom(RetryRequest { from_step: Some(step.into()), accept_code: false });
     let action = JobAction::new(operation, "retry", "retry --from STEP --state failed");
     apply(context, select, &action).await
 }
@@ -116,7 +125,7 @@ async fn summarize_single_job(
 /// Returns a warning if retrying the selected workflow only replays a failure.
 async fn find_stored_failure(context: &CliContext, selection: &SelectorArgs) -> Result<Option<String>, CliError> {
     let Some((id, workflow)) = summarize_single_job(context, selection).await? else { return Ok(None) };
-    Ok(workflow.stored_failure.filter(|_| !workflow.compensating).map(|step| {
+    Ok(workflow.stored_failure.map(|step| {
         format!(
             "this retry only replays the stored failure of step {step}; once the job has failed, `raftq show {id}` lists \
              what `raftq retry {id} --from STEP` discards for each step"

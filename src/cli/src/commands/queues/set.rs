@@ -1,7 +1,7 @@
 //! `raftq queue set`: changes a queue's fairness and retention.
 
 use raftq_api::{
-    DeleteAfter, JobStatus, PauseRequest, PauseResponse,
+    DeleteAfter, DeleteRequest, JobStatus, PauseRequest, PauseResponse,
     endpoints::{SetQueue, ShowPolicy},
 };
 
@@ -100,7 +100,7 @@ async fn confirm_deletions(context: &CliContext, queue: &str, deletion: Option<D
     let selection = SelectorArgs { queue: Some(queue.to_owned()), archived: true, ..SelectorArgs::default() };
     let selection = selection.with_statuses(&JobStatus::FINAL).and_filter([format!("ended_at < {cutoff}")]);
     let target = RequiredSelector { selection, dry_run: true, yes: true };
-    let action = JobAction::new(Operation::Delete, "delete", "delete --state canceled");
+    let action = JobAction::new(Operation::Delete(DeleteRequest::default()), "delete", "delete --state canceled");
     match count_matching(context, &target, &action).await?.matched {
         0 => Ok(true),
         jobs => confirm::confirm_jobs(context, "change the retention, and delete", jobs),

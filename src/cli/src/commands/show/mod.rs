@@ -100,10 +100,7 @@ fn print_for_terminal(
     workflow: Option<Decoded<WorkflowSummary>>,
     mode: DetailMode,
 ) -> Result<(), CliError> {
-    let stored_failure = workflow
-        .as_ref()
-        .filter(|workflow| !workflow.compensating)
-        .and_then(|workflow| workflow.stored_failure.as_deref());
+    let stored_failure = workflow.as_ref().and_then(|workflow| workflow.stored_failure.as_deref());
     let render_context = context.output.render_context();
     context.output.details(&view::describe(job, stored_failure, mode, render_context.now))?;
 

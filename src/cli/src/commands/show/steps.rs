@@ -2,7 +2,7 @@
 
 use raftq_api::{
     ChildSummary, GroupCountsView, JobState, JobStatus, MaybeKnown, RunningStepStatus, RunningStepSummary, StepStatus,
-    StepSummary, StepType, WorkflowSummary, spec::exec_args::format_command_line,
+    StepSummary, StepType, UndoStatus, WorkflowSummary, spec::exec_args::format_command_line,
 };
 use serde_json::json;
 
@@ -55,29 +55,37 @@ pub fn render(job: &JobJson, workflow: &WorkflowSummary, context: RenderContext)
     }
 
     let has_failed = job.state() == Some(JobState::Failed);
-    if workflow.compensating && has_failed {
+    let is_undoing = workflow.undoing || workflow.compensating;
+    if let Some(divergence) = &workflow.diverged {
+        text += &format!("Diverged: {}\n", sanitize(&divergence.message));
+    } else if is_undoing && has_failed {
         text += &format!(
-            "The job was canceled, and its compensation has failed. Continue it with `raftq retry {id}`, or give it up \
-             with `raftq cancel --force {id}`.\n"
+            "An undo has failed. Continue with `raftq retry {id}`, or give up with `raftq cancel --force {id}`.\n"
         );
-    } else if workflow.compensating {
-        text += "The job was canceled, and finishes when its compensation does.\n";
+    } else if is_undoing {
+        text += "The job ends once it has undone its steps.\n";
     } else if let Some(cause) = &workflow.final_run {
         text += &format!("Final run, in which the unfinished step fails: {}\n", sanitize(&cause.error));
+    }
+    if has_failed && !is_undoing && workflow.pending_undos > 0 {
+        text += &format!("To undo {}, run `raftq cancel {id}`.\n", pluralize(workflow.pending_undos.into(), "step"));
     }
     if workflow.steps.iter().any(|step| count_unlisted(step) > 0) {
         text += &format!("To list all children, run `raftq list --filter 'parent = {id}'`.\n");
     }
-    if (has_failed || workflow.stored_failure.is_some()) && !workflow.compensating {
+    if (has_failed || workflow.stored_failure.is_some() || workflow.first_undone.is_some()) && !is_undoing {
         text += &render_restarts(job, workflow, context);
     }
     text
 }
 
-/// Offers every step alike, because only the workflow's author knows which effects a later step has undone.
+/// Offers every step up to the first that was undone.
 fn render_restarts(job: &JobJson, workflow: &WorkflowSummary, context: RenderContext) -> String {
     let current_op = job.ops.iter().find(|op| op.status != JobStatus::Success).map(|op| op.index);
-    let steps = restarts::restart_points(workflow);
+    let mut steps = restarts::restart_points(workflow);
+    if let Some(undone) = steps.iter().position(|step| Some(*step) == workflow.first_undone.as_deref()) {
+        steps.truncate(undone + 1);
+    }
     if steps.is_empty() || workflow.steps.last().map(|step| step.op) != current_op {
         return String::new();
     }
@@ -109,7 +117,8 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
             StepStatus::Error => JobState::Failed.name().to_owned(),
             _ => name(json!(step.status)),
         };
-        let parts = vec![Some(name(json!(step.step_type))), Some(state), time, step_outcome(step)];
+        let undo = step.undo.map(|undo| format!("undo {}", name(json!(undo))));
+        let parts = vec![Some(name(json!(step.step_type))), Some(state), time, step_outcome(step), undo];
         record.push(("step", line(step.name.clone(), parts)));
 
         for child in &step.children {
@@ -137,6 +146,13 @@ pub fn record(workflow: &WorkflowSummary) -> Vec<(&'static str, String)> {
     if workflow.compensating {
         record.push(("compensating", true.to_string()));
     }
+    if workflow.undoing {
+        record.push(("undoing", true.to_string()));
+    }
+    if workflow.pending_undos > 0 {
+        record.push(("pending_undos", workflow.pending_undos.to_string()));
+    }
+    record.extend(workflow.diverged.iter().map(|divergence| ("diverged", divergence.message.to_string())));
     record
 }
 
@@ -153,6 +169,8 @@ fn running_row(step: &RunningStepSummary, now: u64) -> Vec<Cell> {
 
 fn step_row(name: String, step: &StepSummary, now: u64) -> Vec<Cell> {
     let (state, style) = match step.status {
+        _ if step.undo == Some(UndoStatus::Done) => ("undone", Style::Dim),
+        StepStatus::Started => ("started", Style::Plain),
         StepStatus::Success => (JobState::Succeeded.label(), Style::Good),
         StepStatus::Error => (JobState::Failed.label(), Style::Bad),
         StepStatus::Timeout => ("timed out", Style::Bad),

@@ -15,7 +15,7 @@ use raftq_types::{
     limits,
     refusal::Refusal,
     remainder::POSTPONED,
-    workflow::{Receipt, RunReport},
+    workflow::{HistoryReport, Receipt, RunReport},
 };
 
 use crate::{
@@ -31,9 +31,9 @@ use crate::{
         priority, removal, run_job_unit,
         submit::children::ChildRejectionPolicy,
         workflow::{
-            receipt,
+            divergence, receipt,
             record::{self, StepCall},
-            reopen, suspend,
+            reopen, suspend, undo,
         },
     },
     context::{ApplyContext, authorized_job::AuthorizedJob},
@@ -153,6 +153,7 @@ fn lease_state(job: &Job) -> LeaseState {
 #[derive(Clone, Copy, Default)]
 struct CallFacts<'a> {
     run: Option<&'a RunReport>,
+    history: Option<&'a HistoryReport>,
     receipt: Option<&'a Receipt>,
     raised_by_handler: bool,
     /// Whether a success continues the workflow as a new job.
@@ -169,6 +170,8 @@ fn apply_action<'a>(
     let CallFacts { receipt, raised_by_handler, continues, stated, .. } = facts;
     let no_report = RunReport::default();
     let run = facts.run.unwrap_or(&no_report);
+    let no_history = HistoryReport::default();
+    let history = facts.history.unwrap_or(&no_history);
 
     match action {
         LeaseAction::Start { host, pid } => touch::start(context, target, host.as_deref(), *pid),
@@ -201,8 +204,11 @@ fn apply_action<'a>(
                 delay_ms: *delay_ms,
                 report,
                 raised_by_handler,
+                step_failed: history.step_failed,
                 receipt,
             };
+            divergence::clear(context, target);
+            undo::declare(context, target, &history.undos);
             receipt::acknowledge_failure(context, target, &failure);
             failure::finish_with_failure(context, target, &failure, LeaseEnd::FinishedFailure);
         }
@@ -215,8 +221,10 @@ fn apply_action<'a>(
         }
         LeaseAction::Bury { reason } => bury::bury_leased(context, target, reason.as_deref()),
 
-        LeaseAction::Record(new) => record::record(context, target, StepCall { new, report: run, receipt })?,
-        LeaseAction::Suspend(new) => suspend::suspend(context, target, StepCall { new, report: run, receipt })?,
+        LeaseAction::Record(new) => record::record(context, target, StepCall { new, report: run, receipt, history })?,
+        LeaseAction::Suspend(new) => {
+            suspend::suspend(context, target, StepCall { new, report: run, receipt, history })?
+        }
         LeaseAction::With(action, modifier) => apply_modified_action(context, target, action, modifier, facts)?,
     }
     Ok(())
@@ -231,6 +239,7 @@ fn apply_modified_action<'a>(
 ) -> Result<(), Refusal> {
     match modifier {
         LeaseActionModifier::Run(report) => facts.run = Some(report),
+        LeaseActionModifier::History(report) => facts.history = Some(report),
         LeaseActionModifier::Receipt(receipt) => facts.receipt = Some(receipt),
         LeaseActionModifier::RaisedByHandler => facts.raised_by_handler = true,
         LeaseActionModifier::Continue => facts.continues = true,
@@ -243,8 +252,12 @@ fn apply_modified_action<'a>(
         // These take effect only after the action has been accepted.
         LeaseActionModifier::Remove => {
             let lease = context.live_job(target.id()).and_then(Job::lease).expect("a job under a lease is live").id;
+            // The success of an undo run is not the job's.
+            let is_undoing = context.state.live[&target.id()].is_undoing();
             apply_action(context, target, action, facts)?;
-            removal::remove_if_ended(context, target, lease);
+            if !is_undoing {
+                removal::remove_if_ended(context, target, lease);
+            }
             return Ok(());
         }
         LeaseActionModifier::DelayLimit { name, delay_ms } => {

@@ -7,7 +7,7 @@ use raftq_types::{
     ids::OptionalWallMs,
     job::{Job, LeaseEnd, OpStatus},
     limits,
-    workflow::{Compensation, StepRejection},
+    workflow::StepRejection,
 };
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
             devices, learn,
             start_failure::{self, Relocation},
         },
-        workflow::{backoff, handover, receipt, reopen},
+        workflow::{backoff, handover, receipt, reopen, undo},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
@@ -156,9 +156,10 @@ fn fail_attempt(job: &mut Job, writer: &mut JobRowWriter, failure: &FailureDetai
     let lease = job.end_lease(plan.ended_by, writer.clocks.wall);
 
     // A cancellation takes precedence over a move to another worker, and both over the retry policy.
-    let has_compensation = job.compensation() == Compensation::OnCancel;
-    if was_canceling || (lease.cancel_after && has_compensation) {
+    if was_canceling || (lease.cancel_after && job.undoes_on_cancel()) {
         job.cancel_or_compensate(writer.clocks.wall);
+    } else if undo::follows_failure(job, failure) {
+        undo::begin_after_failure(job, failure);
     } else if plan.has_compensated {
         job.cancel_rest(writer.clocks.wall);
     } else if lease.cancel_after {
@@ -179,6 +180,7 @@ fn fail_attempt(job: &mut Job, writer: &mut JobRowWriter, failure: &FailureDetai
 fn has_compensated(context: &ApplyContext, target: AuthorizedJob, failure: &FailureDetails) -> bool {
     let job = &context.state.live[&target.id()];
     context.state.rules().reliable_compensation
+        && job.pending_undos() == 0
         && failure.raised_by_handler
         && failure.retryable == Some(false)
         && job.run_facts().rejection.is_none()
@@ -213,7 +215,7 @@ fn count_attempt(job: &mut Job, writer: &JobRowWriter, rule: RetryRule) {
 
 /// Schedules a retry, or applies the job's failure policy if no retry is allowed.
 fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, failure: &FailureDetails, ran_ms: u64) {
-    if let Some(receipt) = failure.receipt {
+    if let Some(receipt) = failure.receipt.filter(|_| !job.is_undoing()) {
         backoff::restore_failures(job, receipt);
     }
 
@@ -253,7 +255,7 @@ fn retry_or_give_up(job: &mut Job, writer: &mut JobRowWriter, rule: RetryRule, f
 fn delay_retry(job: &mut Job, writer: &JobRowWriter, failure: &FailureDetails, failures: u32) {
     let delay_ms = failure.delay_ms.unwrap_or_else(|| attempt::backoff_ms(job, failures));
     attempt::delay(job, writer.clocks.cluster, delay_ms);
-    if let Some(receipt) = failure.receipt {
+    if let Some(receipt) = failure.receipt.filter(|_| !job.is_undoing()) {
         backoff::assign_to_steps(job, receipt, delay_ms, writer.clocks);
     }
 }

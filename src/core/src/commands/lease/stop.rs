@@ -68,6 +68,7 @@ pub fn fail_as_timed_out(context: &mut ApplyContext, target: AuthorizedJob, ende
         delay_ms: None,
         report: &report,
         raised_by_handler: false,
+        step_failed: false,
         receipt: None,
     };
     failure::finish_with_failure(context, target, &details, ended_by);

@@ -7,8 +7,8 @@ use raftq_types::{
     feature_level::Rules,
     ids::JobId,
     job::{ChildResult, Job, Json, Lease, LeaseEnd, OpResult, OpStatus},
-    refusal::Refusal,
-    workflow::{Compensation, Receipt},
+    refusal::{Refusal, StateCause},
+    workflow::Receipt,
 };
 
 use crate::{
@@ -16,7 +16,7 @@ use crate::{
         lease::{release::is_canceling, touch},
         placement::{devices, learn, start_failure},
         submit::children::{self, ChildRejectionPolicy},
-        workflow::{handover, receipt},
+        workflow::{divergence, handover, receipt, undo},
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
     rows::keys,
@@ -50,9 +50,11 @@ pub fn finish_with_success(
             continuation = Some(handover::submit_continuation(context, id, success.jobs, success.stated)?);
         }
         Verdict::Succeeded => children = submit_children(context, id, success)?,
-        Verdict::Canceled | Verdict::Interrupted => {}
+        Verdict::Undone if context.state.live[&id].pending_undos() > 0 => return Err(StateCause::PendingUndos.into()),
+        Verdict::Canceled | Verdict::Interrupted | Verdict::Undone => {}
     }
 
+    divergence::clear(context, target);
     learn::record_usage(context, id, success.report);
     start_failure::record_success(context, id);
     devices::record_success(context, id);
@@ -61,7 +63,7 @@ pub fn finish_with_success(
     }
     match verdict {
         Verdict::Succeeded => handover::pass_on_mailbox(context, id, continuation, success.report),
-        Verdict::Canceled => handover::pass_on_late_signals(context, id, success.report),
+        Verdict::Canceled | Verdict::Undone => handover::pass_on_late_signals(context, id, success.report),
         Verdict::Interrupted => {}
     }
 
@@ -81,11 +83,15 @@ pub fn finish_with_success(
             Verdict::Succeeded => complete_op(job, writer, &lease),
             Verdict::Canceled => job.cancel_rest(writer.clocks.wall),
             Verdict::Interrupted => job.cancel_or_compensate(writer.clocks.wall),
+            Verdict::Undone => undo::finish(job, writer),
         }
     });
 
-    // The steps belong to the op, so its open waits end even if another op follows.
-    context.cancel_waits(id, CancelHow::AfterOp);
+    // The steps belong to the op, so its open waits end even if another op follows. An interrupted job instead waits
+    // until its children have stopped.
+    if verdict != Verdict::Interrupted || !context.state.rules().workflows_keep_history {
+        context.cancel_waits(id, CancelHow::AfterOp);
+    }
     Ok(())
 }
 
@@ -94,8 +100,10 @@ pub fn finish_with_success(
 enum Verdict {
     Succeeded,
     Canceled,
-    /// A handler that compensates was told to stop, and may have returned early. A final run shows whether it had.
+    /// A handler with work to undo was told to stop, and may have returned early.
     Interrupted,
+    /// The run has only undone the job's steps.
+    Undone,
 }
 
 fn judge(job: &Job, success: &SuccessReport, rules: &Rules) -> Verdict {
@@ -103,7 +111,9 @@ fn judge(job: &Job, success: &SuccessReport, rules: &Rules) -> Verdict {
         return if is_canceling(job) || job.is_compensating() { Verdict::Canceled } else { Verdict::Succeeded };
     }
 
-    if is_canceling(job) && job.compensation() == Compensation::OnCancel {
+    if job.is_undoing() {
+        Verdict::Undone
+    } else if is_canceling(job) && job.undoes_on_cancel() {
         Verdict::Interrupted
     } else if is_canceling(job) || receipt::has_received_cancellation(job, success.receipt) {
         Verdict::Canceled

@@ -43,6 +43,7 @@ impl<'a> ClaimContext<'a> {
             instance: claim.instance,
             step_outcomes: claim.step_outcomes,
             credential_key: claim.credential_key.clone(),
+            undo: claim.undo,
         };
         let holder = context.state.indexes.shared_holder(holder);
         Self {

@@ -38,6 +38,20 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
     !is_released_by_start && !is_released_by_failure
 }
 
+/// Rejects a policy that would start a second job beside a workflow that receives signals, and so split its state. Call
+/// this if the job does not [hold the key](holds_key).
+pub fn check_entity(context: &ApplyContext, holder: &Job, spec: &Spec) -> Result<(), Refusal> {
+    let listens = || context.state.waits.of_job(holder.id).any(|(_, wait)| wait.signal.is_some());
+    let is_entity = (holder.has_steps() || holder.chain().is_some()) && (holder.mailbox().is_some() || listens());
+
+    // Neither a schedule's next run nor a new revision of a row is meant to continue the old job's work.
+    let is_other_work = spec.schedule.is_some() || spec.revision.is_some();
+    if context.state.rules().workflows_keep_history && is_entity && !is_other_work {
+        return Err(StateCause::KeyOfEntity { id: holder.id }.into());
+    }
+    Ok(())
+}
+
 /// Returns the finished job that has done the work of this spec. If that job was rerun, the rerun decides.
 ///
 /// A corrected row takes the index of its predecessor, and can overwrite that job's files. The work of a replaced row
@@ -148,7 +162,7 @@ pub fn would_retry(context: &ApplyContext, holder: &Job, policy: OnConflict) -> 
         OnConflict::SkipSucceeded => true,
         OnConflict::Keep | OnConflict::AddIfFailed | OnConflict::Replace => false,
     };
-    applies && is_retryable(context, holder) && context.can_change(holder.id)
+    applies && holder.undone_step().is_none() && is_retryable(context, holder) && context.can_change(holder.id)
 }
 
 /// Returns whether a job has failed and can run again without a user's decision. A job that must not run twice and

@@ -212,6 +212,7 @@ impl<'a> BatchPlanner<'a, '_> {
             self.plan_replacement(spec, None)?;
             return Ok(KeyStatus::Taken(JobPlan::Existing { spec: spec.clone(), id: holder.id }));
         }
+        holder.map_or(Ok(()), |holder| conflict::check_entity(context, holder, spec))?;
 
         if let Some(&(first_position, first_spec)) = self.by_unique_key.get(&**unique) {
             other_work::check_duplicate(context, first_spec, spec)?;

@@ -12,7 +12,7 @@ use raftq_types::{
     workflow::{Child, StepStatus},
 };
 
-use super::{cycles, orphans, record::PlannedStep};
+use super::{cycles, orphans, record::PlannedStep, undo};
 use crate::{
     commands::{kick, submit},
     context::{ApplyContext, batches::Parent},
@@ -106,14 +106,16 @@ fn plan_child(context: &ApplyContext, planned: &PlannedStep, index: u32, job: &B
 
     // The positions and names of a batch mean nothing once only a part of it is submitted.
     let refers_to_siblings = |on: &JobRef| matches!(on, JobRef::Back(_) | JobRef::Named(_));
+    let awaits_siblings = job.as_ref().is_ok_and(|spec| spec.awaited().any(refers_to_siblings));
     match outcome.map(|outcome| outcome.status) {
         Some(Status::Success) => ChildPlan::KeepSuccess,
+        _ if child.is_owned && !awaits_siblings && undo::has_undone(context, child.id) => ChildPlan::Submit,
         status if (child.is_owned || status.is_none()) && context.find_unchecked(child.id).is_some() => {
             ChildPlan::Await(child)
         }
         // Submitting the job again would repeat its work, because a finished job no longer holds its unique key.
         _ if is_repaired(context, child.id) => ChildPlan::Await(child),
-        _ if job.as_ref().is_ok_and(|spec| spec.awaited().any(refers_to_siblings)) => ChildPlan::KeepFailure,
+        _ if awaits_siblings => ChildPlan::KeepFailure,
         _ => ChildPlan::Submit,
     }
 }

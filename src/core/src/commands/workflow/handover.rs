@@ -111,10 +111,10 @@ pub fn pass_on_mailbox(context: &mut ApplyContext, id: JobId, continuation: Opti
     }
 }
 
-/// Call this before a job ends as canceled. A signal that has arrived during its compensation starts a successor.
+/// Call this before a job ends as canceled. A signal that has arrived since the cancellation starts a successor.
 pub fn pass_on_late_signals(context: &mut ApplyContext, id: JobId, report: &FinishReport) {
     let job = &context.state.live[&id];
-    if job.is_compensating() && job.step_state().is_some_and(|state| state.has_late_signal) {
+    if job.has_pending_cancellation() && job.step_state().is_some_and(|state| state.has_late_signal) {
         pass_on_mailbox(context, id, None, report);
     }
 }
@@ -230,7 +230,7 @@ fn pass_on_cancellation(context: &mut ApplyContext, id: JobId, successor: JobId)
     let job = &context.state.live[&id];
     let is_canceled = job.is_compensating() || job.lease().is_some_and(|lease| lease.cancel_after);
 
-    if job.compensation() != Compensation::Off {
+    if job.compensation() != Compensation::Off && !job.has_undo_worker() {
         let target = AuthorizedJob::system(successor);
         context.change_silently(target, |job, _| job.step_state_mut().compensation = Compensation::OnCancel);
     }

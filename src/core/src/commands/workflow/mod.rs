@@ -5,10 +5,13 @@
 //! all steps from a given one ([`retry_from`]). The children of a job that has ended become [`orphans`].
 //!
 //! Signals stay in the [`mailbox`] until a [`receipt`] confirms them, or until a [`handover`] passes them on.
+//!
+//! A replay that differs from its history is a [`divergence`]. A canceled or failed job runs its [`undo`]s before it ends.
 
 pub mod backoff;
 mod children;
 mod cycles;
+pub mod divergence;
 pub mod handover;
 mod inheritance;
 pub mod mailbox;
@@ -22,6 +25,7 @@ mod run_report;
 pub mod signal;
 pub mod step_signal;
 pub mod suspend;
+pub mod undo;
 
 use raftq_types::{
     command::panic_record::BackgroundTask,
@@ -42,11 +46,22 @@ pub fn expire_waits(context: &mut ApplyContext, chunk: usize) -> usize {
         && context.has_budget()
         && let Some(id) = next_due(context)
     {
-        let status = expired_status(context.state.waits.get(id).expect("a due wait is open").step_type);
-        context.run_background_task(BackgroundTask::Job(id.job), |context| context.end_wait(id, status, None));
+        context.run_background_task(BackgroundTask::Job(id.job), |context| expire_wait(context, id));
         ended += 1;
     }
     ended
+}
+
+fn expire_wait(context: &mut ApplyContext, id: StepId) {
+    // A signal that was held back has arrived in time.
+    let held = mailbox::wake::release_signals(context, id.job);
+    if !held.is_empty() {
+        mailbox::deliver(context, id.job, held);
+    }
+
+    if let Some(wait) = context.state.waits.get(id) {
+        context.end_wait(id, expired_status(wait.step_type), None);
+    }
 }
 
 fn expired_status(step_type: StepType) -> StepStatus {

@@ -59,8 +59,8 @@ fn due_cancellation(context: &ApplyContext, id: JobId) -> Option<CancelHow> {
         // The children of a running job are canceled only after that job stops.
         let job = context.live_job(id)?;
         let is_running = matches!(job.status(), Status::Running | Status::Canceling);
-        // A job that compensates has been canceled already, and must run.
-        if is_running || job.is_compensating() || !waits.is_step_child(id) {
+        // A job that winds down has been stopped already, and must run.
+        if is_running || job.is_winding_down() || !waits.is_step_child(id) {
             return None;
         }
 

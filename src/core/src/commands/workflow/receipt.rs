@@ -6,10 +6,10 @@ use raftq_types::{
     command::FailureDetails,
     ids::JobId,
     job::Job,
-    workflow::{FinalRun, NewStep, NewSteps, Receipt},
+    workflow::{Compensation, FinalRun, NewStep, NewSteps, Receipt, StepAction},
 };
 
-use super::{find_step, mailbox};
+use super::{find_step, mailbox, record};
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
     rows::workflow::StepId,
@@ -36,7 +36,18 @@ pub fn acknowledge_failure(context: &mut ApplyContext, target: AuthorizedJob, fa
     // The handler has passed on a step's error after other steps, which have undone its work even if they have no mark.
     let keeps_failure = context.state.live[&id].workflow().is_some_and(|workflow| workflow.failed_steps.is_empty());
     if receipt.compensating && failure.raised_by_handler && keeps_failure {
-        context.change_silently(target, |job, _| job.update_step_state(|state| state.is_undoing = true));
+        // Such a job owes nothing anymore, unless it has yet to receive its cancellation.
+        let job = &context.state.live[&id];
+        let is_settled =
+            context.state.rules().workflows_keep_history && !job.is_compensating() && !record::is_ending(job);
+        context.change_silently(target, |job, _| {
+            job.update_step_state(|state| {
+                state.is_undoing = true;
+                if is_settled {
+                    state.compensation = Compensation::Off;
+                }
+            });
+        });
     }
 
     // Renamed waits return their signals, so that the old waits receive them after a rollback.
@@ -82,6 +93,31 @@ pub fn withdraw_replaced_waits(context: &mut ApplyContext, job: JobId, new: &New
     mailbox::deliver(context, job, names);
 }
 
+/// Withdraws the optional waits that would take or keep signals of the waits that this call opens. The handler cannot
+/// have called them, because it may have only one open wait for a signal, and has reported what it has read.
+pub fn withdraw_optional_waits(context: &mut ApplyContext, id: JobId, new: &NewSteps) {
+    let job = &context.state.live[&id];
+    if !job.has_undo_worker() {
+        return;
+    }
+    let awaited_signal = |step: &NewStep| match &step.action {
+        StepAction::Signal { name, .. } if is_new(context, id, step) => Some(name.clone()),
+        _ => None,
+    };
+    let names: BTreeSet<_> = new.steps.iter().filter_map(awaited_signal).collect();
+
+    let open = names.iter().filter_map(|name| context.state.waits.listener(id, name));
+    let unread = if names.is_empty() { Vec::new() } else { mailbox::unread_waits(context, id) };
+    let is_replaced = |wait: &StepId| {
+        let step = context.read_step(*wait);
+        !step.is_required(job) && step.signal.is_some_and(|signal| names.contains(&signal))
+    };
+    let waits: Vec<_> = open.chain(unread).filter(is_replaced).collect();
+
+    let returned = mailbox::withdraw(context, &waits);
+    mailbox::deliver(context, id, returned);
+}
+
 /// Handles a run that is blocked although it knows every outcome. What it has not received by now, no code awaits.
 pub fn reclaim_unreceived(context: &mut ApplyContext, target: AuthorizedJob, receipt: &Receipt) {
     let id = target.id();
@@ -94,14 +130,16 @@ pub fn reclaim_unreceived(context: &mut ApplyContext, target: AuthorizedJob, rec
 
     // The step that recorded the cancellation has lost a race, or a deploy has removed it.
     let job = &context.state.live[&id];
-    if job.is_compensating() && job.final_run().is_none() && !receipt.canceled {
+    if job.is_compensating() && job.final_run().is_none() && !receipt.canceled && !job.has_undo_worker() {
         context.change_silently(target, |job, _| job.step_state_mut().begin_final_run(FinalRun::canceled()));
     }
 }
 
 /// Returns whether the handler knows that its job was canceled. Without a receipt, a recorded failure has to suffice.
 pub fn has_received_cancellation(job: &Job, receipt: Option<&Receipt>) -> bool {
-    job.is_compensating() && receipt.map_or(job.final_run().is_none(), |receipt| receipt.canceled)
+    // A worker that supports undos reports no cancellation, and diverges unless it has replayed one.
+    let receipt = receipt.filter(|_| !job.has_undo_worker());
+    job.is_compensating() && !job.is_undoing() && receipt.map_or(job.final_run().is_none(), |receipt| receipt.canceled)
 }
 
 /// A worker that sends no receipts consumes every signal that its run can see.

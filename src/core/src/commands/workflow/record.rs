@@ -10,12 +10,12 @@ use raftq_types::{
     limits,
     refusal::{Refusal, StateCause},
     workflow::{
-        ClosedStep, NewStep, NewSteps, Receipt, RunReport, Step, StepAction, StepRejection, StepStatus, StepType,
-        WaitRole,
+        ClosedStep, HistoryReport, NewStep, NewSteps, Receipt, RunReport, Step, StepAction, StepRejection, StepStatus,
+        StepType, StepUndo, WaitRole, is_change_marker, undone_name,
     },
 };
 
-use super::{children, find_step, mailbox, receipt, run_report};
+use super::{children, divergence, find_step, mailbox, receipt, run_report, undo};
 use crate::{
     commands::lease::touch,
     context::{ApplyContext, authorized_job::AuthorizedJob, writer::JobRowWriter},
@@ -32,6 +32,7 @@ pub(super) struct PlannedStep<'a> {
     pub jobs: &'a [BatchItem],
     pub old: Option<Box<Step>>,
     role: WaitRole,
+    digest: Option<&'a str>,
 }
 
 /// The contents of a `record` or `suspend` call.
@@ -40,6 +41,7 @@ pub struct StepCall<'a> {
     pub new: &'a NewSteps,
     pub report: &'a RunReport,
     pub receipt: Option<&'a Receipt>,
+    pub history: &'a HistoryReport,
 }
 
 pub fn record(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) -> Result<(), Refusal> {
@@ -49,15 +51,17 @@ pub fn record(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall)
     if is_ending(&context.state.live[&target.id()]) && planned.iter().any(|planned| !planned.jobs.is_empty()) {
         return Err(Refusal::Canceling);
     }
-    store(context, target, &planned, call.report)
+    store(context, target, &planned, call)
 }
 
 /// Call this before [`plan`], which must see the waits that the receipt withdraws as void.
 pub(super) fn apply_receipt(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) {
+    divergence::clear(context, target);
     receipt::acknowledge(context, target, call.receipt);
     if let Some(receipt) = call.receipt {
         receipt::note_run(context, target, call.new, receipt);
         receipt::withdraw_replaced_waits(context, target.id(), call.new, receipt);
+        receipt::withdraw_optional_waits(context, target.id(), call.new);
     }
 }
 
@@ -70,7 +74,7 @@ pub(super) fn is_ending(job: &Job) -> bool {
 pub(super) fn plan<'a>(
     context: &mut ApplyContext,
     target: AuthorizedJob,
-    StepCall { new, receipt, .. }: StepCall<'a>,
+    StepCall { new, receipt, history, .. }: StepCall<'a>,
 ) -> Result<Vec<PlannedStep<'a>>, Refusal> {
     let job = target.id();
     let compensations: BTreeSet<_> = receipt.into_iter().flat_map(|receipt| &receipt.compensations).collect();
@@ -82,20 +86,31 @@ pub(super) fn plan<'a>(
         let jobs;
         (jobs, remaining_jobs) = remaining_jobs.split_at(new.action.children() as usize);
         let role = if compensations.contains(&new.name) { WaitRole::Compensation } else { WaitRole::Ordinary };
+        let digest = history.digests.get(&new.name).map(|digest| &**digest);
         let Some(id) = find_step(context, job, &new.name) else {
-            planned.push(PlannedStep { id: StepId { job, position: step_count }, at, new, jobs, old: None, role });
+            let id = StepId { job, position: step_count };
+            planned.push(PlannedStep { id, at, new, jobs, old: None, role, digest });
             step_count += 1;
             continue;
         };
 
         let old = context.read_step(id);
-        if !is_compatible(&old, &new.action) {
+        if !is_compatible(context, job, &old, &new.action, digest) {
             return Err(StateCause::StepChanged { name: (&*new.name).into() }.into());
         }
         if replaces(&old, &new.action) {
-            planned.push(PlannedStep { id, at, new, jobs, old: Some(old), role });
+            planned.push(PlannedStep { id, at, new, jobs, old: Some(old), role, digest });
         }
     }
+
+    // Undos must run however full the history is, and there is at most one for each step.
+    if context.state.live[&job].is_undoing() && planned.iter().all(|planned| undone_name(&planned.new.name).is_some()) {
+        return Ok(planned);
+    }
+    let in_call: BTreeSet<_> = new.steps.iter().map(|step| &step.name).collect();
+    let starting =
+        history.undos.iter().filter(|name| !in_call.contains(name) && find_step(context, job, name).is_none());
+    step_count += starting.count() as u32;
 
     if needs_reserve(context, &context.state.live[&job], step_count, &planned) {
         context.change_silently(target, |job, _| job.step_state_mut().has_reserve = true);
@@ -131,11 +146,16 @@ fn note_rejection(context: &mut ApplyContext, target: AuthorizedJob, rejection: 
     }
 }
 
-fn is_compatible(old: &Step, new: &StepAction) -> bool {
-    // An earlier step that runs again can lead to different later steps.
-    let is_forgotten = old.is_discarded && old.status.is_void();
-    let has_same_children = matches!(new, StepAction::Close(_)) || old.children == new.children();
-    is_forgotten || (old.step_type == new.step_type() && has_same_children)
+fn is_compatible(context: &ApplyContext, job: JobId, old: &Step, new: &StepAction, digest: Option<&str>) -> bool {
+    // An earlier step that runs again can lead to different later steps, and so can new code.
+    let is_accepted = old.is_accepted(&context.state.live[&job]);
+    let is_forgotten =
+        old.status.is_void() && (old.is_discarded || (is_accepted && old.step_type != StepType::Children));
+
+    // A retried step keeps the children that have succeeded, whose results would go to other inputs.
+    let has_same_inputs = is_accepted || old.digest.as_deref().zip(digest).is_none_or(|(old, new)| old == new);
+    let has_same_children = matches!(new, StepAction::Close(_)) || (old.children == new.children() && has_same_inputs);
+    is_forgotten || old.status == StepStatus::Started || (old.step_type == new.step_type() && has_same_children)
 }
 
 /// A failure closes an open wait. An abandonment also overrides an outcome, which the handler has not received.
@@ -151,7 +171,7 @@ pub(super) fn store(
     context: &mut ApplyContext,
     target: AuthorizedJob,
     planned: &[PlannedStep],
-    report: &RunReport,
+    StepCall { report, history, .. }: StepCall,
 ) -> Result<(), Refusal> {
     // Only this can still fail, so it comes before any other change.
     let awaited = children::submit(context, target.id(), planned)
@@ -160,13 +180,14 @@ pub(super) fn store(
     let job = &context.state.live[&target.id()];
     let has_report = job.lease().is_some_and(|lease| lease.holder.step_outcomes)
         || *report != RunReport::default()
+        || !history.undos.is_empty()
         || planned.iter().any(PlannedStep::needs_outcome_worker);
     // The loss of a prefetched job is not counted, which would defeat the limit of an announced step.
     let phase = job.lease_phase();
     if phase == Some(LeasePhase::Reserved) || (has_report && phase == Some(LeasePhase::Prefetched)) {
         touch::start(context, target, None, None);
     }
-    if planned.is_empty() && !has_report {
+    if planned.is_empty() && !has_report && !context.state.live[&target.id()].holds_signals() {
         return Ok(());
     }
 
@@ -183,12 +204,15 @@ pub(super) fn store(
             planned.write(job, writer);
         }
     });
+    undo::declare(context, target, &history.undos);
+    undo::complete(context, target, planned);
 
     // Signals return before the new waits open, so that those waits get the oldest.
     let replaced: Vec<_> = planned.iter().filter_map(|planned| Some((planned.id, planned.old.as_deref()?))).collect();
     signal_queues::give_back(context, target.id(), replaced.iter().map(|(_, step)| *step));
-    let returned_signals = mailbox::take_back(context, replaced);
-    open_waits(context, target.id(), planned, &awaited, returned_signals);
+    let mut signals = mailbox::take_back(context, replaced);
+    signals.extend(mailbox::wake::release_signals(context, target.id()));
+    open_waits(context, target.id(), planned, &awaited, signals);
     Ok(())
 }
 
@@ -266,7 +290,7 @@ impl PlannedStep<'_> {
     }
 
     fn added_bytes(&self) -> u64 {
-        let is_counted = self.old.as_ref().is_some_and(|old| !old.is_discarded);
+        let is_counted = self.old.as_ref().is_some_and(|old| !old.is_discarded && old.status != StepStatus::Started);
         match &self.new.action {
             StepAction::Close(closed) if is_counted => closed.bytes(),
             action if is_counted && action.opens_wait() => 0,
@@ -284,11 +308,33 @@ impl PlannedStep<'_> {
             job.restart_time_limit(writer.clocks.cluster);
         }
 
+        if writer.rules.workflows_keep_history {
+            self.bind_replays(job, &mut step);
+        }
+
+        let added_bytes = if job.is_undoing() { 0 } else { self.added_bytes() };
         let workflow = job.workflow_mut();
         workflow.steps = workflow.steps.max(self.id.position + 1);
-        workflow.bytes += self.added_bytes();
+        workflow.bytes += added_bytes;
         writer.changes.put(step_name_key(self.id.job, op, &step.name), self.id.position.into());
         writer.put_step(job, self.id, Box::new(step));
+    }
+
+    /// Adds what later replays must match, and keeps the undo that the step has declared.
+    fn bind_replays(&self, job: &mut Job, step: &mut Step) {
+        let old = self.old.as_deref();
+        step.required_in = Some(job.acceptances());
+        step.digest = self.digest.map(Into::into).or_else(|| old.filter(|old| !old.is_discarded)?.digest.clone());
+        step.undo = match old.map(|old| old.undo) {
+            Some(declared @ (StepUndo::Pending | StepUndo::Done)) => declared,
+            _ if job.has_undo_worker() => StepUndo::Absent,
+            _ => StepUndo::Unknown,
+        };
+
+        if is_change_marker(&step.name) {
+            let first = &mut job.step_state_mut().replay.first_change;
+            *first = Some(first.unwrap_or(u32::MAX).min(self.id.position));
+        }
     }
 
     fn to_step(&self, op: u32, wall: WallMs, now: ClusterMs) -> Step {
@@ -297,8 +343,9 @@ impl PlannedStep<'_> {
         let change = self.old.as_ref().map_or(0, |old| old.change);
         let step = Step { op, name, step_type, started_at: wall, change, ..Step::default() };
 
+        let is_retyped = |old: &Step| old.step_type != step_type && !old.is_discarded;
         // A wait that was only interrupted by the end of its job keeps its deadline.
-        let interrupted = self.old.as_ref().filter(|old| old.status == StepStatus::Canceled);
+        let interrupted = self.old.as_ref().filter(|old| old.status == StepStatus::Canceled && !is_retyped(old));
         let deadline = |ms: Option<u64>| interrupted.map_or(ms.map(|ms| now.after(ms)), |old| old.deadline);
 
         match &self.new.action {

@@ -20,6 +20,11 @@ use crate::{
 
 /// Remembers the failed steps among these names until the job's next grant.
 pub fn mark_failed_steps(context: &mut ApplyContext, target: AuthorizedJob, names: &[Arc<str>]) {
+    // An undo run replays these errors, and a retry of that run must too.
+    if context.state.live[&target.id()].is_undoing() {
+        return;
+    }
+
     let mut found: Vec<StepId> = names.iter().filter_map(|name| find_step(context, target.id(), name)).collect();
     if context.state.rules().entry_budget {
         // A step can be large, so a repeated name must not read it again.
@@ -61,8 +66,11 @@ pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
 /// Starts a new generation of the history, so that no worker relies on its cached copy.
 fn begin_retry(state: &mut StepState) {
     state.generation = state.generation.wrapping_add(1);
-    state.running.clear();
-    state.backoffs.clear();
+    // The replay of a job that has diverged or is undoing still has to reach the steps that had started.
+    if state.replay.divergence.is_none() && state.undo.cause.is_none() {
+        state.running.clear();
+        state.backoffs.clear();
+    }
     state.reached = 0;
     state.lost_final_runs = 0;
     state.has_used_final_run = state.final_run.is_some();

@@ -13,7 +13,7 @@ use raftq_types::{
     limits,
     refusal::{Refusal, StateCause},
     remainder::POSTPONED,
-    workflow::{Step, StepCause, StepStatus, StepType},
+    workflow::{Step, StepCause, StepStatus, StepType, StepUndo},
 };
 
 use super::{find_step_of, mailbox};
@@ -34,13 +34,17 @@ pub fn check(view: RequestView, id: JobId, step: &str) -> Result<(AuthorizedJob,
     let job = found.job();
 
     let is_stopped = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
-    if !is_stopped || job.is_compensating() {
+    let has_diverged = job.divergence().is_some() && job.lease().is_none();
+    if !(is_stopped || has_diverged) || job.is_winding_down() {
         return Ok((found.authorized(), KickAction::Nothing(brief(job, false)), 0..0));
     }
 
     let first = find_step_of(view, job, step).ok_or_else(|| StateCause::NoStep { name: step.into() })?.position;
     let end = job.workflow().map_or(0, |workflow| workflow.steps);
-    let (target, action) = kick::check(view, job.id)?;
+    if let Some((_, name)) = job.first_undone().filter(|(undone, _)| *undone < first) {
+        return Err(StateCause::StepUndone { name: (&**name).into() }.into());
+    }
+    let (target, action) = kick::check_restart(view, job.id)?;
     Ok((target, action, first..end))
 }
 
@@ -57,12 +61,20 @@ fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBri
     unread.retain(|wait| wait.position >= positions.start);
     let returned_signals = mailbox::withdraw(context, &unread);
 
-    let (freed_bytes, is_complete) = discard_steps(context, id, positions);
+    let (freed_bytes, is_complete) = discard_steps(context, id, positions.clone());
     mailbox::deliver(context, id, returned_signals);
     resume(context, target, freed_bytes);
     if !is_complete {
         context.change(target, |job, _| job.wait.suspend(Suspension::OnHold));
         return Err(POSTPONED);
+    }
+
+    if context.state.live[&id].needs_undo_worker() {
+        context.change(target, |job, _| {
+            let state = job.step_state_mut();
+            state.undo.first_undone = None;
+            state.replay.first_change.take_if(|position| positions.contains(position));
+        });
     }
     Ok(context.brief(id, true))
 }
@@ -95,6 +107,8 @@ fn discard_steps(context: &mut ApplyContext, job: JobId, positions: Range<u32>) 
             error: None,
             cause: StepCause::default(),
             is_discarded: true,
+            // A pending undo stays, because the step has had its effect.
+            undo: if step.undo == StepUndo::Done { StepUndo::Absent } else { step.undo },
             ..*step
         };
         context.state.changes.put(id.key(), Box::new(discarded));
@@ -112,6 +126,9 @@ fn resume(context: &mut ApplyContext, target: AuthorizedJob, freed_bytes: u64) {
             state.final_run = None;
             state.has_used_final_run = false;
             state.is_undoing = false;
+            state.running.clear();
+            state.backoffs.clear();
+            state.replay.clear_divergence();
         });
         if let Some(stream) = &mut job.extras_mut().stream {
             stream.repeats_steps = true;

@@ -61,6 +61,7 @@ pub fn apply(job: &mut Job, rules: &Rules, report: &RunReport, planned: &[Planne
     let state = job.step_state_mut();
     state.has_outcome_worker = is_outcome_worker;
     state.running = running;
+    state.replay.is_strict |= rules.workflows_keep_history;
     if adds_compensation && state.compensation == Compensation::Off {
         state.compensation = Compensation::OnCancel;
     }

@@ -8,7 +8,7 @@ use raftq_types::{
     job::{Job, OnConflict, Spec},
     limits,
     refusal::{Refusal, StateCause},
-    workflow::{Arrival, Compensation, Signal},
+    workflow::{Arrival, Signal},
 };
 
 use super::{
@@ -181,10 +181,10 @@ fn store(context: &mut ApplyContext, id: JobId, signal: &Signal, spec: Option<&A
     mailbox::accept(context, id, &signal.name, QueuedSignal { arrival, value: signal.value.clone() });
 }
 
-/// A cancellation discards the signals that it finds, but not those that arrive during the compensation.
+/// A cancellation discards the signals that it finds, but not those that arrive while the job undoes its steps.
 fn note_if_late(context: &mut ApplyContext, id: JobId) {
     let job = &context.state.live[&id];
-    let is_late = job.is_compensating() || (job.compensation() == Compensation::OnCancel && record::is_ending(job));
+    let is_late = job.has_pending_cancellation() || (job.undoes_on_cancel() && record::is_ending(job));
     if is_late && context.state.rules().successors_keep_work {
         context.change_silently(AuthorizedJob::system(id), |job, _| job.step_state_mut().has_late_signal = true);
     }

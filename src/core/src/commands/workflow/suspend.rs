@@ -11,12 +11,17 @@ use raftq_types::{
 };
 
 use super::{
-    backoff, receipt,
+    backoff, divergence, receipt,
     record::{self, StepCall},
 };
 use crate::context::{ApplyContext, authorized_job::AuthorizedJob};
 
 pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall) -> Result<(), Refusal> {
+    if let Some(diverged) = &call.history.diverged {
+        divergence::report(context, target, diverged);
+        return Ok(());
+    }
+
     // What the worker knows is compared with the history before this call changes it.
     let job = &context.state.live[&target.id()];
     let is_ending = record::is_ending(job);
@@ -31,7 +36,7 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
 
     let mut planned = record::plan(context, target, call)?;
     planned.retain(|planned| !is_ending || !planned.new.action.opens_wait());
-    record::store(context, target, &planned, call.report)?;
+    record::store(context, target, &planned, call)?;
 
     let job = &context.state.live[&target.id()];
     let has_news = job.workflow().is_some_and(|workflow| {

@@ -415,11 +415,11 @@ impl BatchIndex {
     }
 }
 
-/// Returns the number of failures that puts this job on hold. Each job opts in, and callbacks and compensations
+/// Returns the number of failures that puts this job on hold. Each job opts in, and callbacks and undos
 /// must still run.
 pub fn failure_limit(job: &Job, membership: Membership) -> Option<u32> {
     let would_run = || job.lease().is_none() && (job.wait.suspension.is_none() || job.is_unschedulable());
-    job.policy.max_fails.filter(|_| membership.role == BatchRole::Member && would_run() && !job.is_compensating())
+    job.policy.max_fails.filter(|_| membership.role == BatchRole::Member && would_run() && !job.is_winding_down())
 }
 
 fn decrement(counts: &mut BTreeMap<BatchId, u64>, batch: BatchId) {

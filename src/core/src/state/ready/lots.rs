@@ -25,6 +25,7 @@ pub enum Label {
     Excluded(ExcludedWorkers),
     Steps,
     StepOutcomes,
+    Undo,
     Tenant(Tenant, Priority),
     Profile(Tenant, Priority, Arc<JobProfile>),
     Limit(Arc<str>),

@@ -234,6 +234,9 @@ impl State {
         if shape.needs_outcome_worker {
             path.push(Label::StepOutcomes);
         }
+        if shape.needs_undo_worker {
+            path.push(Label::Undo);
+        }
 
         path.extend(self.labels_with_status(class, priority));
         path

@@ -29,6 +29,7 @@ const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("GET", "/v1/jobs/{id}/graph", "submit"),
     ("GET", "/v1/jobs/{id}/stream", "submit"),
     ("GET", "/v1/jobs/{id}/steps", "submit"),
+    ("GET", "/v1/jobs/{id}/history", "submit"),
     ("GET", "/v1/jobs/{id}/steps/summary", "submit"),
     ("GET", "/v1/jobs/{id}/dependencies", "submit"),
     ("GET", "/v1/jobs/{id}/replay", "work"),

@@ -12,6 +12,7 @@ pub mod stalled_queue;
 mod stuck_workers;
 pub mod unclaimed;
 mod unserved;
+mod workflows;
 
 use std::{cmp::Ordering, sync::Arc};
 
@@ -81,6 +82,7 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(failing_queue_problems(&inputs.failing));
     problems.extend(stuck_workers::stuck_worker_problems(state, scope));
     problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));
+    problems.extend(workflows::workflow_problems(state, scope));
     problems.extend(inputs.schedules);
     problems.extend(queue_problems(state, now, scope));
 

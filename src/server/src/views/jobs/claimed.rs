@@ -163,7 +163,7 @@ fn job_summary(
     }
 }
 
-fn scheduled_at(rows: &dyn RowReader, job: &Job, spec: &Spec) -> WallMs {
+pub fn scheduled_at(rows: &dyn RowReader, job: &Job, spec: &Spec) -> WallMs {
     let has_delay = matches!(spec.when, StartTime::Delay(_));
     spec.scheduled_at(if has_delay { last_submitted_at(rows, job) } else { job.received_at })
 }

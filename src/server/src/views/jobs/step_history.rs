@@ -21,7 +21,7 @@ use raftq_types::{
     ids::JobId,
     job::Job,
     limits,
-    workflow::{FinalRun, Step, Workflow},
+    workflow::{FinalRun, Step, Workflow, undone_name},
 };
 
 use super::{
@@ -86,8 +86,10 @@ impl HistoryReader {
         replay.last_place = last_place.filter(|_| job.has_steps());
         replay.interrupted = job.step_state().and_then(|state| state.interrupted.clone());
         replay.compensates_for = undone_failure(rows, job);
+        replay.undoing = job.is_undoing();
+        replay.started = started_steps(job);
 
-        for backoff in job.step_backoffs() {
+        for backoff in job.step_backoffs().iter().filter(|_| !job.is_undoing()) {
             let wait_ms = backoff.until.0.saturating_sub(self.clocks.cluster.0);
             replay.backoffs.push(StepBackoff::new(backoff.name.clone(), backoff.failures, wait_ms));
         }
@@ -181,7 +183,7 @@ fn add_changes(builder: &mut PageBuilder<'_>, first: u32, last: u32, from: StepC
     visit_changes(rows, job, from_step..=last, |change, position| {
         let Some(step) = read_step(rows, StepId { job, position }) else { return false };
         may_have_children |= step.children > 0;
-        next = (!builder.try_add_step(*step)).then_some(StepCursor::Step(change));
+        next = (!builder.try_add_step(position, *step)).then_some(StepCursor::Step(change));
         next.is_none()
     });
     if next.is_some() || !may_have_children {
@@ -220,6 +222,19 @@ fn visit_changes(
 /// Returns the waits whose signals no handler has received.
 pub fn unread_waits(rows: &dyn RowReader, job: &Job) -> impl Iterator<Item = Box<Step>> {
     job.unread_waits().filter_map(|position| read_step(rows, StepId { job: job.id, position }))
+}
+
+/// Returns the steps without an outcome that a replay must reach.
+fn started_steps(job: &Job) -> Vec<Arc<str>> {
+    let is_strict = job.step_state().is_some_and(|state| state.replay.is_strict);
+    if !is_strict && !job.is_undoing() {
+        return Vec::new();
+    }
+
+    let running = job.running_steps().iter().map(|step| &step.name);
+    let mut seen = BTreeSet::new();
+    let names = running.chain(job.step_backoffs().iter().map(|backoff| &backoff.name));
+    names.filter(|name| undone_name(name).is_none() && seen.insert(*name)).cloned().collect()
 }
 
 /// Returns the latest failed step of a workflow that is undoing its work.

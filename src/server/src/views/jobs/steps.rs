@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
-use raftq_api::{ChildRecord, StepPage, StepRecord, StepStatus, StepType, raw_value};
+use raftq_api::{ChildRecord, StepPage, StepRecord, StepStatus, StepType, UndoStatus, raw_value};
 use raftq_core::rows::{
     RowReader,
     workflow::{StepId, read_step, scan_children, scan_steps},
@@ -10,9 +10,9 @@ use raftq_core::rows::{
 use raftq_types::{
     command::EntryClocks,
     ids::WallMs,
-    job::Job,
+    job::{Job, Status},
     limits,
-    workflow::{Child, ChildOutcome, Step, StepCause},
+    workflow::{Child, ChildOutcome, Step, StepCause, StepUndo},
 };
 
 use super::page::{PAGE_ENTRIES_MAX, PageBudget};
@@ -113,20 +113,20 @@ impl<'a> PageBuilder<'a> {
         let mut next = None;
         scan_steps(self.rows, self.id(from), |position, step| {
             let Some(step) = self.as_seen(step) else { return true };
-            next = (!self.try_add_step(step)).then_some(StepCursor::Step(position));
+            next = (!self.try_add_step(position, step)).then_some(StepCursor::Step(position));
             next.is_none()
         });
         next
     }
 
     /// Returns false if the step does not fit.
-    pub fn try_add_step(&mut self, mut step: Step) -> bool {
+    pub fn try_add_step(&mut self, position: u32, mut step: Step) -> bool {
         if step.step_type == StepType::Run && self.known_results.is_some_and(|names| names.contains(&step.name)) {
             step.result = None;
         }
         let fits = self.budget.try_add(step.name.len() as u64 + step.outcome_bytes());
         if fits {
-            self.page.steps.push(self.describe_step(step));
+            self.page.steps.push(self.describe_step(position, step));
         }
         fits
     }
@@ -186,6 +186,7 @@ impl<'a> PageBuilder<'a> {
         let is_in_later_run = |order| self.job.workflow().is_some_and(|workflow| !workflow.is_visible(order));
         match self.reader {
             StepReader::Viewer(_) => Some(step),
+            _ if self.is_started(&step) => Some(step),
             _ if step.status.is_void() => None,
             StepReader::LeaseHolder if step.order.is_some_and(is_in_later_run) => without_outcome(step),
             StepReader::LeaseHolder => Some(Step { cause: StepCause::default(), ..step }),
@@ -194,7 +195,20 @@ impl<'a> PageBuilder<'a> {
         }
     }
 
-    fn describe_step(&self, step: Step) -> StepRecord {
+    /// Returns whether a worker must know of a step that it will send again, because the step may need to be undone.
+    fn is_started(&self, step: &Step) -> bool {
+        let had_children = step.status == StepStatus::Canceled && self.job.is_undoing() && step.may_have_undo(self.job);
+        step.status.is_void() && (matches!(step.undo, StepUndo::Pending | StepUndo::Done) || had_children)
+    }
+
+    fn describe_step(&self, position: u32, mut step: Step) -> StepRecord {
+        let is_worker = !matches!(self.reader, StepReader::Viewer(_));
+        let optional = is_worker && !step.is_required(self.job);
+        let undo = undo_status(self.job, &step);
+        if is_worker && self.is_started(&step) {
+            step = Step { status: StepStatus::Started, error: None, cause: StepCause::default(), ..step };
+        }
+
         let until = match self.reader {
             StepReader::Viewer(now) | StepReader::OutcomeWorker { clocks: now, .. }
                 if step.status == StepStatus::Waiting =>
@@ -208,6 +222,10 @@ impl<'a> PageBuilder<'a> {
             name: step.name,
             step_type: step.step_type,
             status: step.status,
+            position,
+            optional,
+            undo,
+            digest: step.digest.filter(|_| !step.is_discarded),
             order: step.order,
             result: step.result.as_ref().and_then(raw_value),
             error: step.error,
@@ -220,6 +238,16 @@ impl<'a> PageBuilder<'a> {
             started_at: step.started_at,
             ended_at: step.ended_at,
         }
+    }
+}
+
+/// An op that has succeeded has dropped its undos.
+pub(super) fn undo_status(job: &Job, step: &Step) -> Option<UndoStatus> {
+    match step.undo {
+        _ if step.op as usize != job.current() || job.status() == Status::Success => None,
+        StepUndo::Pending => Some(UndoStatus::Pending),
+        StepUndo::Done => Some(UndoStatus::Done),
+        StepUndo::Unknown | StepUndo::Absent => step.may_have_undo(job).then_some(UndoStatus::Unknown),
     }
 }
 

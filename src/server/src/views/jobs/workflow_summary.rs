@@ -15,7 +15,7 @@ use raftq_types::{
     ids::JobId,
     job::{Job, JobState, Json, Status},
     limits::truncate_text,
-    workflow::{ChildOutcome, Step},
+    workflow::{ChildOutcome, Step, undone_name},
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -23,6 +23,7 @@ use serde_json::value::RawValue;
 use super::{
     read,
     step_history::{describe_final_run, unread_waits},
+    steps::undo_status,
 };
 use crate::views::read_scope::ReadScope;
 
@@ -55,13 +56,17 @@ const CHILD_ORDER: [JobState; JobState::ALL.len()] = [
 impl WorkflowSummarizer<'_> {
     pub fn summarize(&self, workflow: &Job) -> WorkflowSummary {
         let job = workflow.id;
+        let running = describe_running_steps(workflow);
         // The first entry is the least relevant step.
         let mut listed = BTreeMap::new();
         let mut omitted = 0;
         scan_steps(self.rows, StepId { job, position: 0 }, |position, step| {
+            if step.status == StepStatus::Started && running.iter().any(|listed| listed.name == *step.name) {
+                return true;
+            }
             let children = if step.is_discarded { 0 } else { step.children };
             let needs_attention = !matches!(step.status, StepStatus::Success | StepStatus::Abandoned);
-            listed.insert((needs_attention, position), (self.describe_step(&step), children));
+            listed.insert((needs_attention, position), (self.describe_step(workflow, &step), children));
             if listed.len() > STEPS_LISTED_MAX {
                 listed.pop_first();
                 omitted += 1;
@@ -76,21 +81,26 @@ impl WorkflowSummarizer<'_> {
         WorkflowSummary {
             steps: steps.collect(),
             omitted,
-            running: describe_running_steps(workflow),
+            running,
             final_run: workflow.final_run().map(describe_final_run),
             compensating: workflow.is_compensating(),
+            diverged: workflow.divergence().map(Into::into),
+            pending_undos: workflow.pending_undos(),
+            undoing: workflow.is_undoing(),
+            first_undone: workflow.first_undone().map(|(_, name)| name.to_string()),
             signals: unread_signals(self.rows, workflow),
             stored_failure: stored_failure(self.rows, workflow),
         }
     }
 
-    fn describe_step(&self, step: &Step) -> StepSummary {
+    fn describe_step(&self, job: &Job, step: &Step) -> StepSummary {
         let deadline = step.deadline.filter(|_| step.status == StepStatus::Waiting);
         StepSummary {
             op: step.op,
             name: step.name.to_string(),
             step_type: step.step_type,
             status: step.status,
+            undo: undo_status(job, step),
             started_at: step.started_at,
             ended_at: step.ended_at,
             until: deadline.map(|at| self.view.with_state(|reading| reading.state().to_wall_time(at))),
@@ -181,7 +191,11 @@ pub fn unread_signals(rows: &dyn RowReader, job: &Job) -> Vec<StoredSignalSummar
 /// several steps, it is the latest, from which a retry repeats the least work.
 pub fn stored_failure(rows: &dyn RowReader, job: &Job) -> Option<String> {
     let workflow = job.workflow().filter(|_| job.has_failed() || job.status() == Status::Canceled)?;
-    if !workflow.failed_steps.is_empty() || !job.running_steps().is_empty() {
+    if !workflow.failed_steps.is_empty()
+        || !job.running_steps().is_empty()
+        || job.is_winding_down()
+        || job.first_undone().is_some()
+    {
         return None;
     }
 
@@ -202,12 +216,15 @@ pub fn stored_failure(rows: &dyn RowReader, job: &Job) -> Option<String> {
 /// Lists the announced steps, and the steps in backoff, which a short or suspended run has not announced.
 fn describe_running_steps(job: &Job) -> Vec<RunningStepSummary> {
     let has_stopped = job.status().is_final() || job.has_failed() || job.final_run().is_some();
-    let between_attempts = if has_stopped { RunningStepStatus::Interrupted } else { RunningStepStatus::Retrying };
+    let between_attempts = |name: &str| {
+        let is_over = has_stopped || (job.is_undoing() && undone_name(name).is_none());
+        if is_over { RunningStepStatus::Interrupted } else { RunningStepStatus::Retrying }
+    };
 
     let mut steps = Vec::new();
     for step in job.running_steps() {
         let is_running = job.lease().is_some_and(|lease| lease.id == step.lease);
-        let status = if is_running { RunningStepStatus::Running } else { between_attempts };
+        let status = if is_running { RunningStepStatus::Running } else { between_attempts(&step.name) };
         let name = step.name.to_string();
         steps.push(RunningStepSummary { name, status, started_at: step.started_at, retries: step.retries });
     }
@@ -217,7 +234,7 @@ fn describe_running_steps(job: &Job) -> Vec<RunningStepSummary> {
             let name = backoff.name.to_string();
             steps.push(RunningStepSummary {
                 name,
-                status: between_attempts,
+                status: between_attempts(&backoff.name),
                 started_at: backoff.failed_at,
                 retries: None,
             });

@@ -125,5 +125,6 @@ fn is_rival(offer: &Claim, claim: &Claim) -> bool {
         || (!offer.named_resources.is_empty() && offer.named_resources != claim.named_resources)
         || (offer.steps && !claim.steps)
         || (offer.step_outcomes && !claim.step_outcomes)
+        || (offer.undo && !claim.undo)
         || (claim.gpu_jobs_only && !offer.gpu_jobs_only)
 }

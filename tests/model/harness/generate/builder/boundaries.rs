@@ -148,6 +148,7 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
             | LeaseActionModifier::Receipt(_)
             | LeaseActionModifier::Continue
             | LeaseActionModifier::Inherit(_)
+            | LeaseActionModifier::History(_)
             | LeaseActionModifier::RaisedByHandler
             | LeaseActionModifier::Log { .. }
             | LeaseActionModifier::Remove

@@ -10,6 +10,7 @@
 //! it. A wait therefore only borrows its signal until the worker confirms that the handler has received it.
 
 pub mod storage;
+pub mod wake;
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
@@ -27,10 +28,14 @@ use crate::{
 
 /// Gives a new signal to the oldest wait for it, or else queues it.
 pub fn accept(context: &mut ApplyContext, job: JobId, name: &Arc<str>, signal: QueuedSignal) {
-    // No signal is queued while a wait for it is open, so this overtakes nothing.
     match context.state.waits.listener(job, name) {
+        Some(_) if context.state.live[&job].holds_signals() => storage::push(context, job, name, signal),
+        // No other signal is queued while a wait for it is open, so this overtakes nothing.
         Some(wait) => lend(context, wait, signal),
-        None => storage::push(context, job, name, signal),
+        None => {
+            storage::push(context, job, name, signal);
+            wake::wake_for_unmatched(context, job, name);
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Verbs on one job: POST /v1/jobs/{id}/cancel, retry, hold, unhold, archive, priority; DELETE /v1/jobs/{id}
 
-use raftq_api::{CancelRequest, HoldRequest, JobAnswer, Nothing, PriorityRequest, RetryRequest};
+use raftq_api::{CancelRequest, DeleteRequest, HoldRequest, JobAnswer, Nothing, PriorityRequest, RetryRequest};
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::Command,
@@ -44,9 +44,9 @@ pub async fn cancel(JobPath(id): JobPath, WithBody(call, request): WithBody<Canc
 }
 
 pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {
-    match request.from_step {
-        Some(step) => propose_for_job(&call, Command::RetryFrom { id, step }).await,
-        None => bulk::apply_to_job(&call, "retry", id).await,
+    match request.into_command(id)? {
+        Command::Kick { .. } => bulk::apply_to_job(&call, "retry", id).await,
+        command => propose_for_job(&call, command).await,
     }
 }
 
@@ -77,9 +77,8 @@ pub async fn hold(JobPath(id): JobPath, WithBody(call, request): WithBody<HoldRe
     propose_for_job(&call, Command::Bury { ids: vec![id], reason: request.reason }).await
 }
 
-pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
-    let Nothing {} = call.decode_or_empty().await?;
-    let committed = call.propose(Command::Delete { ids: vec![id] }).await?;
+pub async fn delete(JobPath(id): JobPath, WithBody(call, request): WithBody<DeleteRequest>) -> JsonResult<JobAnswer> {
+    let committed = call.propose(request.into_command(vec![id])).await?;
     let CommandResponse::Jobs(results) = committed.answer else { return Err(ApiError::unexpected_result()) };
 
     let mut response = single_result(&call, results).await?;

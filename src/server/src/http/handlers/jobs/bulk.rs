@@ -25,7 +25,7 @@ use super::{
     bulk_cancel,
     bulk_cursor::BulkCursor,
     bulk_edit,
-    bulk_forecast::{self, Forecast},
+    bulk_forecast::Forecast,
     bulk_restart,
     bulk_selection::{BulkChunk, BulkSelection, CHUNK_MAX},
     cascade::Cascade,
@@ -103,6 +103,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     if !request.list_ids {
         call.leader_only().await?;
     }
+    call.check_level(&verb)?;
     let cursor = BulkCursor::parse(&request, &verb)?;
     let mut selection = BulkSelection::parse(&call, &request, &verb, cursor).await?;
     if matches!(per_job, Some(PerJobAction::RetryFrom(_))) {
@@ -413,7 +414,6 @@ impl BulkCall<'_> {
         let versions = if self.selection.is_unconditional() { Vec::new() } else { versions };
         let command = self.request.act.command(ids.clone())?;
         let cascade = Cascade::predict(call, &command).await?;
-        let uncompensated = bulk_forecast::uncompensated_workflows(call, &command).await?;
         let next = next.map(|last| self.cursor.advanced_to(last).to_stored());
         let committed = call.propose_with_key(key, cascade.chunk(command, ids, versions, next)).await?;
         let CommandResponse::Chunk { ids, results, next } = committed.answer else {
@@ -422,10 +422,6 @@ impl BulkCall<'_> {
 
         outcome.index = committed.index;
         outcome.answer.dependents.extend(cascade.confirm(call, &ids, &results).await);
-        let stopped = results.iter().flatten().filter(|job| job.changed && uncompensated.contains(&job.id)).count();
-        if stopped > 0 {
-            *outcome.answer.uncompensated_workflows.get_or_insert(0) += stopped as u64;
-        }
 
         let changed = tally_results(&mut outcome.answer, &ids, &results, round < ROUNDS_MAX);
         if self.selection.named.is_some() {

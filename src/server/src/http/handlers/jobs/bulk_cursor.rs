@@ -45,7 +45,7 @@ impl BulkCursor {
         let takes_waiters_first = matches!(verb, Command::Cancel { .. }) && !request.dry_run;
         let is_cancel_by_filter =
             takes_waiters_first && ["ids", "among"].iter().all(|list| !request.select.contains_key(*list));
-        let is_delete = matches!(verb, Command::Delete { .. });
+        let is_delete = matches!(verb, Command::Delete { .. } | Command::ForceDelete { .. });
         let starts_at_newest =
             request.limit.is_none() && (is_delete || (is_cancel_by_filter && request.after.is_none()));
 

@@ -1,7 +1,5 @@
 //! Asks the core what a bulk action would do. No rule of any command is repeated here.
 
-use std::collections::BTreeSet;
-
 use raftq_api::{BulkAnswer, ErrorBody};
 use raftq_core::DryRun;
 use raftq_raft::Consistency;
@@ -24,7 +22,6 @@ pub struct Forecast {
     changed: u64,
     refused: u64,
     first_rejection: Option<String>,
-    abandoned_workflows: u64,
 }
 
 impl Forecast {
@@ -52,7 +49,6 @@ impl Forecast {
             };
             self.accepted.push(prediction.job);
             self.changed += u64::from(prediction.changes_job);
-            self.abandoned_workflows += u64::from(prediction.abandons_workflow);
         }
         Ok(())
     }
@@ -81,12 +77,10 @@ impl Forecast {
 
         match verb {
             Some(Command::Cancel { how, .. }) => {
-                response.uncompensated_workflows = unless_zero(self.abandoned_workflows);
                 let cancel = Command::Cancel { ids: self.accepted, how, reason: None };
                 response.dependents = Cascade::predict(call, &cancel).await?.dependents;
             }
-            Some(Command::Delete { .. }) => {
-                response.started_workflows = unless_zero(self.abandoned_workflows);
+            Some(Command::Delete { .. } | Command::ForceDelete { .. }) => {
                 response.continued_workflows = unless_zero(self.count_continued(call).await?);
             }
             _ => {}
@@ -102,21 +96,4 @@ impl Forecast {
         let latest = view.select(deleted, live_continuation);
         Ok(latest.into_iter().filter(|id| !self.dry_run.changes(*id)).count() as u64)
     }
-}
-
-/// Returns the workflows that a cancel is about to stop without their compensation.
-pub async fn uncompensated_workflows(call: &ApiRequest, command: &Command) -> Result<BTreeSet<JobId>, ApiError> {
-    let Command::Cancel { ids, how, .. } = command else { return Ok(BTreeSet::new()) };
-
-    // The selection has just been read from this node. Most jobs have no steps, and need no prediction.
-    let view = call.command_view(Consistency::Local, 0, call.context.deadline).await?;
-    let workflows = view.select(ids.iter().copied(), |state, rows, id| {
-        state.job(state.follow_continuations(rows, id))?.has_steps().then_some(id)
-    });
-
-    // The cancel itself reports a rejection.
-    let request = call.proposal(None, Command::Cancel { ids: workflows, how: *how, reason: None });
-    let results = view.step(|state, rows| DryRun::default().predict(state, rows, &request)).unwrap_or_default();
-    let abandoned = results.into_iter().flatten().filter(|prediction| prediction.abandons_workflow);
-    Ok(abandoned.map(|prediction| prediction.job).collect())
 }

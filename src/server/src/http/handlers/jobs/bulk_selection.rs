@@ -106,15 +106,16 @@ impl BulkSelection {
             (Some("edit"), _) => Purpose::Edit,
             (Some("unhold"), _) => Purpose::Unhold,
             (Some("kick"), _) if cursor.lifts_holds && !request.select.contains_key("ids") => Purpose::Unhold,
-            (_, Command::Kick { .. }) => Purpose::Retry,
+            (_, Command::Kick { .. } | Command::AcceptCode { .. }) => Purpose::Retry,
             (_, Command::Cancel { .. }) => Purpose::Cancel,
             (_, Command::Bury { .. }) => Purpose::Hold,
             (_, Command::Priority { .. }) => Purpose::Prioritize,
             (_, Command::Archive { .. }) => Purpose::Archive,
-            (_, Command::Delete { .. }) => Purpose::Delete,
+            (_, Command::Delete { .. } | Command::ForceDelete { .. }) => Purpose::Delete,
             (_, other) => unreachable!("no bulk action proposes {other:?}"),
         };
         let (mut selection, named) = parse_selection(call, &request.select, purpose)?;
+        selection.only_diverged = matches!(verb, Command::AcceptCode { .. });
         if selection.selector.group.is_some() {
             let resolve = move |view: &StateView| Ok(selection.resolve_group(view).map(|()| selection)?);
             selection = call.run_reader(call.view().await?, resolve).await?;

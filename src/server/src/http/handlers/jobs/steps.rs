@@ -26,7 +26,10 @@ use crate::{
         },
     },
     views::jobs::{
-        read::{WithRows, query_state},
+        claimed::scheduled_at,
+        page::PageBudget,
+        read::{WithRows, query_state, stored_spec},
+        step_history::HistoryReader,
         steps::{StepReader, read_page},
         workflow_summary::WorkflowSummarizer,
     },
@@ -44,6 +47,25 @@ pub async fn list(
     let reader = StepReader::Viewer(query_state(&view, |state| state.position().clocks).value);
     run_blocking(move || Ok(JsonResponse::json(&read_page(&*rows, &value.job, reader, from, limit)).at_index(index)))
         .await
+}
+
+pub async fn history(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<PageQuery>,
+    call: ApiRequest,
+) -> JsonResult<StepPage> {
+    let cursor = parse_cursor(params.after.as_deref())?;
+    let mut budget = PageBudget::new(parse_limit(params.limit)?);
+    let view = call.view().await?;
+    let WithRows { index, rows, value } = find(&call, &view, id, &[])?;
+    let history = HistoryReader::new(&call.http.node, &view);
+    run_blocking(move || {
+        let mut page = history.read(&*rows, &value.job, None, cursor, &mut budget);
+        let spec = params.after.is_none().then(|| stored_spec(&*rows, id)).flatten();
+        page.scheduled_at = spec.map(|spec| scheduled_at(&*rows, &value.job, &spec));
+        Ok(JsonResponse::json(&page).at_index(index))
+    })
+    .await
 }
 
 pub async fn summary(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<WorkflowSummary> {

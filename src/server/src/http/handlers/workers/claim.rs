@@ -49,7 +49,8 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     let request: ClaimRequest = call.decode().await?;
     let arrived_at = Instant::now();
     let wait = Duration::from_millis(request.wait_ms);
-    let offer = build_offer(&call, Claim { credential_key: call.credential_key()?, ..to_claim(request)? })?;
+    let claim = to_claim(request, supports_undos(&call))?;
+    let offer = build_offer(&call, Claim { credential_key: call.credential_key()?, ..claim })?;
 
     let is_long_poll = !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_));
     let attempt = if is_long_poll {
@@ -85,12 +86,16 @@ pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<Wi
 }
 
 /// The state machine accepts `steps` without `step_outcomes`, because stored log entries have such claims.
-pub(super) fn to_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
-    if request.steps && !request.step_outcomes {
+pub(super) fn to_claim(request: ClaimRequest, has_undos: bool) -> Result<Claim, ApiError> {
+    if (request.steps || request.undo) && !request.step_outcomes {
         let message = "this option requires `step_outcomes`; upgrade the worker's client, or send both fields";
-        return Err(ApiError::invalid("steps", message));
+        return Err(ApiError::invalid(if request.steps { "steps" } else { "undo" }, message));
     }
-    Ok(request.into_queue()?)
+    Ok(ClaimRequest { undo: request.undo && has_undos, ..request }.into_queue()?)
+}
+
+pub(super) fn supports_undos(call: &ApiRequest) -> bool {
+    call.http.node.feature_level().rules().workflows_keep_history
 }
 
 fn build_offer(call: &ApiRequest, claim: Claim) -> Result<Arc<Offer>, ApiError> {

@@ -13,7 +13,8 @@ use raftq_types::{
 };
 
 use super::{
-    claim::{record_response, reply_with, rivals_of, to_claim},
+    claim::{record_response, reply_with, rivals_of, supports_undos, to_claim},
+    older_level,
     record_results::{self, RecordCall},
 };
 use crate::http::{
@@ -34,8 +35,9 @@ type CallResult = Result<LeaseState, Refusal>;
 pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     params::reject_any(&call.context.path)?;
     let totals = parse_totals(&call.headers);
+    let has_undos = supports_undos(&call);
     let DecodedLeaseCalls { mut items, rejections, mut claim, outputs, finished, records } =
-        call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
+        call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals, has_undos)).await?;
     if call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true") {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
@@ -152,14 +154,20 @@ struct DecodedLeaseCalls {
 
 impl DecodedLeaseCalls {
     /// Decodes the body. This can be slow, because each item can submit thousands of jobs.
-    fn decode(body: &[u8], totals: &OutputTotals) -> Result<Self, ApiError> {
+    fn decode(body: &[u8], totals: &OutputTotals, has_undos: bool) -> Result<Self, ApiError> {
         let mut request = decode_leases(body)?;
+        if !has_undos {
+            request.items.iter_mut().for_each(older_level::simplify);
+        }
         let outputs = take_outputs(&mut request.items, totals);
         let finished = request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
         let records = record_results::find_calls(&request.items);
 
-        let claim = request.claim.take().map(convert_claim).transpose()?;
-        let (items, rejections) = request.apart()?;
+        let claim = request.claim.take().map(|claim| convert_claim(claim, has_undos)).transpose()?;
+        let (mut items, mut rejections) = request.apart()?;
+        if !has_undos {
+            older_level::reject_unsupported(&mut items, &mut rejections);
+        }
         Ok(Self { items, rejections, claim, outputs, finished, records })
     }
 }
@@ -211,9 +219,9 @@ fn take_outputs(items: &mut [LeaseItem], totals: &OutputTotals) -> Vec<TouchOutp
 
 /// Converts the claim of a lease call. The claim must not wait, because it shares a log entry with the other actions
 /// and would delay their results.
-fn convert_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
+fn convert_claim(request: ClaimRequest, has_undos: bool) -> Result<Claim, ApiError> {
     match request.wait_ms {
-        0 => to_claim(request),
+        0 => to_claim(request, has_undos),
         _ => Err(ApiError::invalid(
             "claim.wait_ms",
             "expected 0, because a claim in a lease call cannot wait; use POST /v1/claim to wait for jobs",

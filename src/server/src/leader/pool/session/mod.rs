@@ -303,6 +303,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             start_rerunnable: false,
             steps: false,
             step_outcomes: false,
+            undo: false,
             credential_key: self.credential_key(),
             gpu_ids: self.holder.gpu_ids(),
             gpu_jobs_only: false,

@@ -58,7 +58,7 @@ pub enum Treatment {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkipReason {
     OnHold,
-    /// A parent has received the failure and may have compensated, so the child must not run on its own.
+    /// A parent has received the failure and may have undone its work, so the child must not run on its own.
     Child,
     /// A retry would do the work twice.
     Replaced,
@@ -73,6 +73,8 @@ pub struct Selection {
     /// Includes the command's default statuses.
     pub selector: JobSelector,
     pub purpose: Purpose,
+    /// Whether conditions select only the workflows that have diverged.
+    pub only_diverged: bool,
     form: SelectionForm,
     has_default_states: bool,
     requester: Requester,
@@ -130,7 +132,7 @@ impl Selection {
             selector.statuses = covered;
         }
 
-        Self { selector, purpose, form, has_default_states, requester }
+        Self { selector, purpose, only_diverged: false, form, has_default_states, requester }
     }
 
     /// Narrows a retry that names no states. A workflow that only awaits its next attempt must not lose its steps.
@@ -184,6 +186,7 @@ impl Selection {
             Purpose::Unhold if job.has_hold() => Treatment::Apply,
             Purpose::Unhold => Treatment::Ignore,
             _ if self.form == SelectionForm::Ids => Treatment::Apply,
+            _ if self.only_diverged && job.divergence().is_none() => Treatment::Ignore,
 
             // The command would follow this job to a continuation that the conditions may not match.
             Purpose::Retry | Purpose::Hold | Purpose::Prioritize if job.continued_as().is_some() => {

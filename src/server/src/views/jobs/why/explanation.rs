@@ -32,7 +32,7 @@ pub fn explain(rows: &dyn RowReader, parts: &JobParts, successor: Option<JobId>)
     lines.extend(describe_unread_signals(rows, parts));
 
     // Suspending a workflow records no attempt, so its last attempt would show an old failure that no longer matters.
-    if job.lease().is_none() && !job.awaits_steps() {
+    if job.lease().is_none() && !job.awaits_steps() && job.divergence().is_none() {
         lines.extend(describe_last_attempt(parts));
     }
     if job.status().is_final() || job.wait.suspension.is_some() {
@@ -80,22 +80,21 @@ fn describe_workflow(parts: &JobParts) -> Vec<String> {
         return vec![format!("job {successor} has taken over the job's unread signals")];
     }
 
-    if job.is_compensating() && job.has_failed() {
-        return vec!["the job was canceled, and its compensation has failed".to_owned()];
+    if let Some(lines) = describe_divergence(job) {
+        return lines;
     }
-    if job.is_compensating() {
-        let id = job.id;
-        let is_stopping = |cause: &WaitCause| matches!(cause, WaitCause::Children { .. });
-        let waits_for_children =
-            job.final_run().is_some() && parts.wait_reasons.iter().any(|reason| is_stopping(&reason.cause));
-        let plan =
-            if waits_for_children { "compensates once its children have ended" } else { "runs its compensation first" };
-        return vec![format!("the job was canceled, and {plan}; skip that with `raftq cancel --force {id}`")];
+    if job.is_winding_down() {
+        return vec![describe_undo(parts)];
     }
     if let Some(cause) = job.final_run().map(describe_final_run) {
         return vec![format!("the job has a final run, in which its unfinished step fails: {}", cause.error)];
     }
 
+    if job.status() == Status::Queued && job.shape.needs_undo_worker {
+        return vec![
+            "the job has undos or marks a code change, so its worker needs a client of 0.16.0 or newer".to_owned(),
+        ];
+    }
     if job.status() == Status::Queued && job.shape.needs_outcome_worker {
         return vec![
             "the job has abandoned steps or failed waits, so its worker needs a client of 0.13.0 or newer".to_owned(),
@@ -111,6 +110,41 @@ fn describe_workflow(parts: &JobParts) -> Vec<String> {
         _ => None,
     });
     signals.map(|signal| format!("send the signal with `raftq signal {} {signal} [VALUE]`", job.id)).collect()
+}
+
+fn describe_divergence(job: &Job) -> Option<Vec<String>> {
+    let divergence = job.divergence()?;
+    let id = job.id;
+    let steps: Vec<_> = divergence.steps.iter().map(|step| format_command_line([&**step])).collect();
+    let place = if steps.is_empty() { String::new() } else { format!(" at {}", steps.join(", ")) };
+
+    let ways_out = if job.is_winding_down() {
+        format!(
+            "it is undoing its steps, so deploy code that has their undos, or skip them with `raftq cancel --force {id}`"
+        )
+    } else {
+        format!(
+            "it continues once the deployed code repeats its steps, or after `raftq retry {id} --from STEP` or `raftq \
+             retry {id} --accept-code`"
+        )
+    };
+    let mut lines = vec![format!("the workflow has diverged from its history{place}")];
+    lines.extend(divergence.message.lines().map(str::to_owned));
+    lines.push(ways_out);
+    Some(lines)
+}
+
+fn describe_undo(parts: &JobParts) -> String {
+    let job = &parts.job;
+    let cause = if job.has_pending_cancellation() { "the job was canceled" } else { "a step has failed" };
+    if job.has_failed() {
+        return format!("{cause}, and undoing the job's steps has failed");
+    }
+
+    let waits_for_children = (job.is_undoing() || job.final_run().is_some())
+        && parts.wait_reasons.iter().any(|reason| matches!(reason.cause, WaitCause::Children { .. }));
+    let time = if waits_for_children { "once its children have ended" } else { "before it ends" };
+    format!("{cause}, and the workflow undoes its steps {time}; skip that with `raftq cancel --force {}`", job.id)
 }
 
 /// Lists the waiting steps that can resume a workflow before another step's retry delay is over.
@@ -227,9 +261,13 @@ fn next_step(rows: &dyn RowReader, parts: &JobParts) -> Option<String> {
 
 fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
     let id = job.id;
-    if job.is_compensating() {
+    if job.is_winding_down() {
+        return format!("continue the undos with `raftq retry {id}`, or give them up with `raftq cancel --force {id}`");
+    }
+    if let Some(step) = job.undone_step() {
+        let step = format_command_line([&**step]);
         return format!(
-            "continue the compensation with `raftq retry {id}`, or give it up with `raftq cancel --force {id}`"
+            "the job has undone its steps, so start over with `raftq retry {id} --from {step}` or `raftq rerun {id}`"
         );
     }
     if let Some(parent) = job.failure_owner() {
@@ -249,7 +287,12 @@ fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
     }
 
     let first = if history::has_failed_dependency(rows, job) { "retry the dependency first, and then " } else { "" };
-    format!("{first}retry the job with `raftq retry {id}`")
+    let undo = if job.has_failed() && job.pending_undos() > 0 {
+        format!(", or undo its steps with `raftq cancel {id}`")
+    } else {
+        String::new()
+    };
+    format!("{first}retry the job with `raftq retry {id}`{undo}")
 }
 
 /// Lists the steps of the current op, in the order in which they were first recorded.

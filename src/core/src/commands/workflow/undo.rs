@@ -1,0 +1,127 @@
+//! Stores which steps have an undo and which undos have run, and begins and ends the phase in which they run.
+//!
+//! ```text
+//!   cancel, or a step's error ──► children stop ──► undo runs ──► canceled, or failed with that error
+//! ```
+
+use std::sync::Arc;
+
+use raftq_types::{
+    command::FailureDetails,
+    ids::JobId,
+    job::Job,
+    workflow::{Compensation, FinalRun, Step, StepAction, StepStatus, StepUndo, UndoCause, undone_name},
+};
+
+use super::{find_step, record::PlannedStep};
+use crate::{
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
+    rows::workflow::{StepId, step_name_key},
+};
+
+/// Marks the undos of these steps as pending. A step that the job does not have yet is stored as started.
+pub fn declare(context: &mut ApplyContext, target: AuthorizedJob, names: &[Arc<str>]) {
+    for name in names {
+        let stored = find_step(context, target.id(), name).map(|id| (id, context.read_step(id)));
+        if stored.as_ref().is_some_and(|(_, step)| matches!(step.undo, StepUndo::Pending | StepUndo::Done)) {
+            continue;
+        }
+
+        context.change(target, |job, writer| {
+            let (id, step) = match stored {
+                // A step without an outcome is about to start again.
+                Some((id, step)) if step.status.is_void() => {
+                    (id, Step { required_in: Some(job.acceptances()), ..*step })
+                }
+                Some((id, step)) => (id, *step),
+                None => add_started_step(job, writer, name),
+            };
+            job.step_state_mut().undo.pending += 1;
+            writer.put_step(job, id, Box::new(Step { undo: StepUndo::Pending, ..step }));
+        });
+    }
+}
+
+fn add_started_step(job: &mut Job, writer: &mut JobRowWriter, name: &Arc<str>) -> (StepId, Step) {
+    let op = job.current() as u32;
+    let id = StepId { job: job.id, position: job.workflow_mut().steps };
+    job.workflow_mut().steps += 1;
+    writer.changes.put(step_name_key(job.id, op, name), id.position.into());
+
+    let step = Step {
+        op,
+        name: name.clone(),
+        status: StepStatus::Started,
+        started_at: writer.clocks.wall,
+        required_in: Some(job.acceptances()),
+        ..Step::default()
+    };
+    (id, step)
+}
+
+/// Returns the step whose pending undo this step records.
+fn undone_step(context: &ApplyContext, planned: &PlannedStep) -> Option<(StepId, Box<Step>)> {
+    let has_succeeded = matches!(planned.new.action, StepAction::Run { outcome: Ok(_), .. });
+    let name =
+        undone_name(&planned.new.name).filter(|_| has_succeeded && context.state.rules().workflows_keep_history)?;
+
+    let id = find_step(context, planned.id.job, name)?;
+    Some((id, context.read_step(id))).filter(|(_, step)| step.undo == StepUndo::Pending)
+}
+
+/// Marks the undos that these steps record as done.
+pub(super) fn complete(context: &mut ApplyContext, target: AuthorizedJob, planned: &[PlannedStep]) {
+    for planned in planned {
+        let Some((id, step)) = undone_step(context, planned) else { continue };
+        context.change(target, |job, writer| {
+            let undo = &mut job.step_state_mut().undo;
+            undo.pending -= 1;
+            undo.rows += u32::from(planned.old.is_none());
+            if undo.first_undone.as_ref().is_none_or(|(first, _)| id.position < *first) {
+                undo.first_undone = Some((id.position, step.name.clone()));
+            }
+
+            job.reset_failure_counts();
+            writer.put_step(job, id, Box::new(Step { undo: StepUndo::Done, ..*step }));
+        });
+    }
+}
+
+/// Returns whether the job undoes its steps before it fails with this error. After a cancellation that a handler has
+/// received as an error, the handler's own steps compensate unless it has declared undos.
+pub fn follows_failure(job: &Job, failure: &FailureDetails) -> bool {
+    failure.step_failed && !job.is_undoing() && (job.pending_undos() > 0 || job.undoes_on_cancel())
+}
+
+/// Begins to undo the steps of a job whose lease has just ended with this failure.
+pub fn begin_after_failure(job: &mut Job, failure: &FailureDetails) {
+    if job.is_compensating() {
+        return job.begin_undo(UndoCause::Canceled);
+    }
+
+    let report = failure.report;
+    let error =
+        FinalRun { reason: failure.reason.into(), error: report.error.clone(), summary: report.summary.clone() };
+    let failed_steps = job.workflow().map(|workflow| workflow.failed_steps.clone()).unwrap_or_default();
+    job.begin_undo(UndoCause::Failed { error, failed_steps });
+}
+
+/// Ends a job whose undos have all run.
+pub fn finish(job: &mut Job, writer: &mut JobRowWriter) {
+    let state = job.step_state_mut();
+    state.compensation = Compensation::Off;
+
+    let Some(UndoCause::Failed { error, failed_steps }) = state.undo.cause.take().map(|cause| *cause) else {
+        return job.cancel_rest(writer.clocks.wall);
+    };
+    // A job that gives up reports the cause of its final run as its error.
+    state.final_run = Some(error);
+    job.workflow_mut().failed_steps = failed_steps;
+    attempt::give_up(job, writer);
+}
+
+/// Returns whether a child has undone its work, so that only a new job can do that work.
+pub fn has_undone(context: &ApplyContext, child: JobId) -> bool {
+    context.state.rules().workflows_keep_history
+        && context.find_unchecked(child).is_some_and(|found| found.job().undone_step().is_some())
+}
