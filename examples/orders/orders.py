@@ -19,9 +19,9 @@ def charge(payment: str, customer: str) -> None:
     print(f"charged {customer}", flush=True)
 
 
-def refund(payment: str) -> None:
+def refund(payment: str, customer: str) -> None:
     """A real refund must pay out at most once, and void an uncharged payment's ID so that a late charge fails."""
-    print(f"refunded payment {payment}", flush=True)
+    print(f"refunded {customer}", flush=True)
 
 
 @client.task(queue=QUEUE)
@@ -30,20 +30,16 @@ def pack(item: str) -> str:
     return f"parcel-{item}"
 
 
-@client.task(queue=QUEUE, retries=3, compensate_on_cancel=True)
+@client.task(queue=QUEUE, retries=3)
 def order(customer: str, items: list[str]) -> str:
     task = raftq.current_task()
     payment = task.step("payment", lambda: uuid.uuid4().hex)
-    try:
-        task.using(timeout_s=30).step("charge", charge, payment, customer)
-        parcels = task.all("pack", [pack.with_args(item) for item in items])
-        if task.wait_for("approval", timeout=24 * 3600) is not True:
-            task.step("refund", refund, payment)
-            return f"refunded {customer}"
-        task.sleep("cool-off", 1)
-    except raftq.StepFailed:
-        task.using(compensation=True).step("compensate", refund, payment)
-        raise
+    task.using(timeout_s=30).step("charge", charge, payment, customer, undo=refund)
+    parcels = task.all("pack", [pack.with_args(item) for item in items])
+    if task.wait_for("approval", timeout=24 * 3600) is not True:
+        task.step("refund", refund, payment, customer)
+        return f"refunded {customer}"
+    task.sleep("cool-off", 1)
     return f"shipped {len(parcels)} parcels to {customer}"
 
 

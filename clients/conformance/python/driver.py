@@ -18,7 +18,7 @@ from workflow import EXIT_STATUS, Workflow
 
 Json = dict[str, Any]
 
-KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow", "compensating_workflow")
+KINDS = ("echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow")
 DEFAULT_TIMEOUT_MS = 30_000
 DEFAULT_HISTORY_CACHE_MIB = 64
 
@@ -85,7 +85,7 @@ def call(client: raftq.Client, request: Json) -> Json:
         case "stream":
             return {"values": [event.value for event in client.job(request["job"]).stream() if event.type == "value"]}
         case "retry":
-            client.job(request["job"]).retry(from_step=request["from_step"])
+            client.job(request["job"]).retry(from_step=request.get("from_step"), accept_code=request.get("accept_code", False))
         case "group_results":
             return {"results": client.group(request["group"]).results()}
         case "schedule":
@@ -158,9 +158,8 @@ def run_handler(task: raftq.Task) -> object:
             hold(task)
         case "block":
             block(task)
-        case "workflow" | "compensating_workflow":
-            task.compensate_on_cancel = task.kind == "compensating_workflow"
-            return Workflow(task, emit).follow()
+        case "workflow":
+            return Workflow(task, client_for(None), emit).follow()
     return None
 
 

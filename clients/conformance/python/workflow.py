@@ -1,9 +1,12 @@
 """The `workflow` handler of `driver.py`, which follows a list of instructions."""
 
 import os
+import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import FIRST_EXCEPTION, ThreadPoolExecutor, wait
+from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import raftq
@@ -13,13 +16,13 @@ Json = dict[str, Any]
 EXIT_STATUS = 70
 POLL_INTERVAL_S = 0.01
 OVERSIZED_BYTES = 3 << 20
-ERROR_CLASSES = {raftq.StepTimedOut: "timeout", raftq.StepCanceled: "canceled"}
 STEP_INSTRUCTIONS = ("run", "all", "sleep", "wait")
 
 
 class Workflow:
-    def __init__(self, task: raftq.Task, emit: Callable[[Json], None]) -> None:
+    def __init__(self, task: raftq.Task, client: raftq.Client, emit: Callable[[Json], None]) -> None:
         self._task = task
+        self._client = client
         self._emit = emit
 
     def follow(self) -> list[object]:
@@ -41,7 +44,7 @@ class Workflow:
                 "event": "caught",
                 "job": self._task.id,
                 "name": error.step,
-                "class": ERROR_CLASSES.get(type(error), "failed"),
+                "class": "timeout" if isinstance(error, raftq.StepTimedOut) else "failed",
                 **details,
             }
         )
@@ -70,17 +73,31 @@ class Workflow:
                 return {"winner": winner.key, "value": winner.value}
             case {"parallel": programs}:
                 return self._follow_concurrently(programs)
-            case {"try": program, "undo": undo}:
-                return self._follow_or_undo(program, undo)
+            case {"try": program}:
+                return self._follow_or_handle(program, instruction.get("except", []))
             case {"if": path}:
-                return self._follow(instruction["then" if os.path.exists(path) else "else"])
+                return self._choose(instruction, os.path.exists(path))
+            case {"changed": name}:
+                return self._choose(instruction, self._task.changed(name))
+            case {"version": version}:
+                return self._choose(instruction, int(os.environ.get("CONFORMANCE_VERSION", "0")) >= version)
         return self._execute_simple(instruction)
+
+    def _choose(self, instruction: Json, condition: bool) -> list[object]:
+        return self._follow(instruction.get("then" if condition else "else", []))
 
     def _execute_simple(self, instruction: Json) -> object:
         match instruction:
             case {"pause": path}:
                 while not (os.path.exists(path) or self._task.ended):
                     time.sleep(POLL_INTERVAL_S)
+            case {"spawn": program, "until": path}:
+                threading.Thread(target=self._follow_ignoring_errors, args=(program,), daemon=True).start()
+                self._execute_simple({"pause": path})
+            case {"submit": job} if "run" not in instruction:
+                self._client.submit(**job)
+            case {"bug": message}:
+                raise RuntimeError(message)
             case {"log": text}:
                 self._task.log(text)
                 self._task.progress(text)
@@ -92,27 +109,32 @@ class Workflow:
                 return self._step(self._task, instruction)
         return None
 
-    def _follow_or_undo(self, program: list[Json], undo: list[Json]) -> list[object]:
+    def _follow_ignoring_errors(self, program: list[Json]) -> None:
+        with suppress(BaseException):
+            self._follow(program)
+
+    def _follow_or_handle(self, program: list[Json], handler: list[Json]) -> list[object]:
         try:
             return self._follow(program)
         except raftq.StepFailed as error:
             self._report_caught(error)
-            self._follow(undo)
+            self._follow(handler)
             raise
 
     def _step(self, methods: Any, instruction: Json) -> Any:
         """Calls or describes a step. `methods` is the task or its `branch`, whose methods have the same arguments."""
         timeout = instruction["timeout_ms"] / 1000 if "timeout_ms" in instruction else None
-        options = {"retries": instruction.get("retries"), "compensation": instruction.get("compensation", False)}
+        undo = partial(self._undo, instruction) if "undo" in instruction else None
         match instruction:
             case {"run": name}:
-                return methods.using(timeout_s=timeout, **options).step(name, self._run_code, instruction)
+                limited = methods.using(timeout_s=timeout, retries=instruction.get("retries"))
+                return limited.step(name, partial(self._run_code, instruction), undo=undo)
             case {"all": name, "jobs": jobs}:
-                return methods.using(**options).all(name, jobs)
+                return methods.all(name, jobs, undo=undo)
             case {"sleep": name, "ms": ms}:
-                return methods.using(**options).sleep(name, ms / 1000)
+                return methods.sleep(name, ms / 1000)
             case {"wait": name}:
-                return methods.using(**options).wait_for(name, signal=instruction.get("signal"), timeout=timeout)
+                return methods.wait_for(name, signal=instruction.get("signal"), timeout=timeout)
         raise raftq.Fail("error", f"unknown instruction {instruction}", retryable=False)
 
     def _follow_concurrently(self, programs: list[list[Json]]) -> list[object]:
@@ -128,7 +150,16 @@ class Workflow:
     def _run_code(self, instruction: Json) -> object:
         name = instruction["run"]
         self._emit({"event": "step", "job": self._task.id, "name": name, "lease": self._task.lease})
+        if "submit" in instruction:
+            self._client.submit(**instruction["submit"])
+        return self._act(name, instruction)
 
+    def _undo(self, instruction: Json, result: object) -> None:
+        name = _name_of(instruction)
+        self._emit({"event": "undo", "job": self._task.id, "name": name, "lease": self._task.lease, "result": result})
+        self._act(f"undo({name})", instruction["undo"])
+
+    def _act(self, name: str, instruction: Json) -> object:
         while "hold" in instruction and not os.path.exists(instruction["hold"]):
             if self._task.stop_cause:
                 self._emit({"event": "step_interrupted", "job": self._task.id, "name": name})

@@ -51,35 +51,6 @@ def test_continuation_is_followed_by_waits_streams_and_signals(flows: Flows) -> 
     assert values_of(recipient, after=recipient.stream_after) == [2, 0]
 
 
-def test_compensation_after_gather_follows_every_step_of_other_branch(flows: Flows) -> None:
-    effects: list[str] = []
-
-    async def trip() -> None:
-        task = current_task()
-        has_failed = asyncio.Event()
-
-        async def quote() -> None:
-            await has_failed.wait()
-
-        async def hotel() -> None:
-            await task.aio.step("quote", quote)
-            await task.aio.step("book", effects.append, "book")
-
-        def flight() -> None:
-            raise raftq.Fail("sold_out", "no seats", retryable=False)
-
-        try:
-            await asyncio.gather(hotel(), task.aio.step("flight", flight))
-        except raftq.StepFailed:
-            has_failed.set()
-            await task.aio.using(compensation=True).step("unbook", effects.append, "unbook")
-
-    flows.define(trip)
-    flows.start(trip).get(60)
-
-    assert effects == ["book", "unbook"]
-
-
 def test_signal_with_conflict_policy_submits_under_its_own_key(flows: Flows) -> None:
     def chat() -> Any:
         return current_task().wait_for("message")
@@ -197,8 +168,10 @@ def test_thread_of_shared_pool_that_calls_step_late_resumes_job(flows: Flows) ->
         task.step("ask", lambda: flows.client.job(task.id).send_signal("answer", 42).id)
 
     def order() -> Any:
-        pool.submit(ask, current_task())
-        return current_task().wait_for("answer")
+        asked = pool.submit(ask, current_task())
+        answer = current_task().wait_for("answer")
+        asked.result()
+        return answer
 
     with ThreadPoolExecutor(1) as pool:
         pool.submit(int).result()

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -88,6 +89,10 @@ def suspended_at(job: raftq.Job, step: str) -> raftq.Job:
     return job
 
 
+def divergence_of(job: raftq.Job) -> Any:
+    return job.client.request("GET", f"/v1/jobs/{job.id}/steps/summary").get("diverged")
+
+
 def log_of(job: raftq.Job) -> list[str]:
     return [line["text"] for line in job.log()]
 
@@ -138,7 +143,7 @@ def test_step_that_asyncio_timed_out_never_runs_again(flows: Flows) -> None:
     assert statuses(pending.job)["card"] == "abandoned"
 
 
-@pytest.mark.parametrize(("later_timeout_s", "expected"), [(None, "abandoned"), (0.3, "timed out")], ids=["idle", "timer"])
+@pytest.mark.parametrize(("later_timeout_s", "expected"), [(None, "diverged"), (0.3, "timed out")], ids=["idle", "timer"])
 def test_replay_of_abandoned_wait_allows_its_duration_only_for_a_timer(
     flows: Flows, monkeypatch: pytest.MonkeyPatch, later_timeout_s: float | None, expected: str
 ) -> None:
@@ -154,15 +159,15 @@ def test_replay_of_abandoned_wait_allows_its_duration_only_for_a_timer(
         try:
             await asyncio.wait_for(task.aio.wait_for("answer"), later_timeout_s)
         except asyncio.TimeoutError:
-            return "timed out"
-        except raftq.StepFailed as error:
-            return error.reason
+            await task.aio.wait_for("settle")
 
     monkeypatch.setattr(Call, "recorded_duration_s", DAY_S)
     flows.worker_options["pending_work_timeout"] = 0.01
     job = suspended_at(flows.start(order).job, "settle")
     deployed.set()
-    assert job.send_signal("settle").wait(60).result == expected
+    job.send_signal("settle")
+    eventually(lambda: job.refresh().status == "success" or divergence_of(job))
+    assert ("diverged" if divergence_of(job) else "timed out") == expected
 
 
 def test_replay_that_waits_for_a_timeout_does_not_time_out_a_finished_step(flows: Flows) -> None:
@@ -188,7 +193,7 @@ def test_replay_that_waits_for_a_timeout_does_not_time_out_a_finished_step(flows
 
 if sys.version_info >= (3, 11):
 
-    def test_step_that_task_group_canceled_does_not_run_after_its_compensation(flows: Flows) -> None:
+    def test_step_that_task_group_canceled_does_not_run_again(flows: Flows) -> None:
         async def reserve() -> None:
             while "card" not in flows.effects:  # noqa: ASYNC110
                 await asyncio.sleep(0.001)
@@ -296,32 +301,37 @@ def test_tasks_that_wait_for_each_other_or_belong_to_a_step_are_not_pending_work
     keeper.get_loop().call_soon_threadsafe(keeper.cancel)
 
 
-PENDING_WORK: dict[str, Callable[[Any], Any]] = {
-    "timeout": lambda wait: asyncio.wait_for(wait, DAY_S),
-    "future": lambda wait: asyncio.wait([wait, wait.get_loop().create_future()], return_when=asyncio.FIRST_COMPLETED),
-}
-
-
-@pytest.mark.parametrize("work", PENDING_WORK)
-def test_work_that_stays_pending_is_logged_and_changes_no_outcome(flows: Flows, work: str) -> None:
+def test_future_that_a_step_might_complete_only_delays_suspension(flows: Flows) -> None:
     async def order() -> Any:
-        answer = asyncio.create_task(current_task().aio.wait_for("answer"))
-        await PENDING_WORK[work](answer)
-        return answer.result()
+        return await asyncio.shield(current_task().aio.wait_for("answer"))
 
     flows.worker_options["pending_work_timeout"] = 0.1
     job = suspended_at(flows.start(order).job, "answer")
-    (line,) = log_of(job)
-    assert "move that work into a step" in line
     assert job.send_signal("answer", 42).wait(60).result == 42
 
 
-def test_short_asyncio_timeout_around_wait_expires(flows: Flows) -> None:
+@pytest.mark.parametrize("style", ["timeout", "thread"])
+def test_timer_that_outlasts_the_time_limit_fails_job_and_is_named(flows: Flows, style: str) -> None:
+    async def timeout() -> None:
+        await asyncio.wait_for(current_task().aio.wait_for("answer"), DAY_S)
+
+    def thread() -> None:
+        with ThreadPoolExecutor() as pool:
+            pool.submit(current_task().wait_for, "answer").result(DAY_S)
+
+    flows.worker_options["pending_work_timeout"] = 0.01
+    error = failure(flows.start({"timeout": timeout, "thread": thread}[style], timeout_s=2.5))
+    assert error.reason == "invalid_step"
+    assert style in error.error.partition("would drop")[2].partition(";")[0]
+
+
+def test_asyncio_timeout_around_wait_outlasts_pending_work_timeout_and_expires(flows: Flows) -> None:
     async def order() -> str:
         with contextlib.suppress(asyncio.TimeoutError):
-            await asyncio.wait_for(current_task().aio.wait_for("answer"), 0.2)
+            await asyncio.wait_for(current_task().aio.wait_for("answer"), 0.5)
         return "gave up"
 
+    flows.worker_options["pending_work_timeout"] = 0.01
     assert flows.start(order).get(60) == "gave up"
 
 
@@ -362,16 +372,6 @@ def test_retry_from_step_repeats_it_after_a_later_step(flows: Flows) -> None:
     assert flows.effects == ["charge", "ship", "alert", "ship"]
 
 
-def test_step_named_after_the_attempt_does_not_reset_retries(flows: Flows) -> None:
-    def order() -> None:
-        task = current_task()
-        task.step(f"try-{task.attempt}", flows.effect, task.attempt)
-        raise ValueError
-
-    assert failure(flows.start(order, retries=2)).reason == "ValueError"
-    assert flows.effects == [1, 2, 3]
-
-
 def test_failed_child_is_described_by_its_exception(flows: Flows) -> None:
     def part() -> None:
         flows.failing("part")
@@ -380,21 +380,6 @@ def test_failed_child_is_described_by_its_exception(flows: Flows) -> None:
     assert "ValueError: part is broken" in str(
         failure(flows.start(lambda: current_task().call("part", child.with_args()))).summary
     )
-
-
-def test_forced_cancellation_skips_compensation(flows: Flows) -> None:
-    def order() -> None:
-        try:
-            current_task().wait_for("approval")
-        except raftq.StepFailed as error:
-            current_task().step("refund", flows.effect, [current_task().id, error.reason])
-
-    function = flows.define(order, compensate_on_cancel=True)
-    flows.start(int)
-    forced, graceful = (suspended_at(function.delay().job, "approval") for _ in range(2))
-    for job in (forced.cancel(force=True), graceful.cancel()):
-        until(job, status="canceled")
-    assert flows.effects == [[graceful.id, "canceled"]]
 
 
 @MODES
@@ -483,7 +468,7 @@ def test_overtaken_read_does_not_undo_an_outcome() -> None:
     history.apply(stale, None, {"run": [1]})
     (history.record("run") or {})["result"].append(2)
 
-    assert sorted(history.orders()) == [(0, "run"), (1, "wait")]
+    assert {name: step.order for name, step in history.steps.items()} == {"run": 0, "wait": 1}
     assert (history.record("run") or {})["result"] == [1]
 
 

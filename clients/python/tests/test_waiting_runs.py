@@ -14,7 +14,7 @@ import pytest
 from conftest import eventually, until
 from test_runtime import App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
-from test_workflows import Flows
+from test_workflows import Flows, failure
 
 import raftq
 from raftq.worker import slots
@@ -96,22 +96,21 @@ def test_crash_of_waiting_workflow_leaves_one_slot(app: App, tmp_path: pathlib.P
     assert [pending.job.wait(60).state for pending in later] == ["succeeded"] * 3
 
 
-def test_waiting_workflow_beyond_the_limit_suspends(flows: Flows, monkeypatch: pytest.MonkeyPatch) -> None:
-    def order() -> Any:
-        return wait_in_thread(raftq.current_task())
+def test_timer_beyond_the_limit_of_loans_fails_its_job_when_another_needs_the_slot(
+    flows: Flows, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def order() -> Any:
+        return await asyncio.wait_for(raftq.current_task().aio.wait_for("paid"), DAY_S)
 
     monkeypatch.setattr(slots, "WAITING_THREADS_MAX", 0)
-    flows.worker_options["pending_work_timeout"] = DAY_S
+    flows.worker_options["pending_work_timeout"] = 0.01
     plain = flows.define(lambda: "done")
     lender = flows.start(order)
     surplus = flows.start(order)
 
     assert plain.delay().get(60) == "done"
-    assert lender.status == "running"
-    assert surplus.status == "delayed"
-
-    for workflow in (lender, surplus):
-        assert workflow.job.send_signal("paid", 5).wait(60).result == 5
+    assert "another job needs its slot" in failure(surplus).error
+    assert lender.job.send_signal("paid", 5).wait(60).result == 5
 
 
 def test_workflow_that_got_no_slot_back_keeps_its_slot_in_the_next_run(flows: Flows) -> None:
@@ -143,21 +142,15 @@ def test_workflow_that_got_no_slot_back_keeps_its_slot_in_the_next_run(flows: Fl
     assert flows.effects == ["ask", "backlog"]
 
 
-def test_loop_over_worker_runs_other_job_and_then_resumes_waiting_workflow(client: raftq.Client, queue: str) -> None:
-    client.submit(queue=queue, body="workflow")
+def test_loop_over_worker_runs_other_job_after_suspending_waiting_workflow(client: raftq.Client, queue: str) -> None:
+    workflow = client.submit(queue=queue, body="workflow")
     client.submit(queue=queue, body="plain")
-    started: list[object] = []
 
-    with client.worker(queue, pending_work_timeout=8) as worker:
-        deadline = threading.Timer(60, worker.stop)
-        deadline.start()
+    with client.worker(queue, pending_work_timeout=0.1) as worker:
         for task in worker:
             with task:
-                started.append(task.body)
-                if started == ["workflow"]:
-                    wait_in_thread(task)
-            if len(started) == 3:
+                task.result = wait_in_thread(task) if task.body == "workflow" else workflow.send_signal("paid", 5).id
+            if task.result == 5:
                 break
-        deadline.cancel()
 
-    assert started == ["workflow", "plain", "workflow"]
+    assert workflow.wait(60).result == 5

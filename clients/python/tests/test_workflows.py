@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
+import re
 import sys
 import threading
 from collections.abc import Callable, Iterator
@@ -191,7 +192,7 @@ def test_retry_continues_from_failed_step_and_failed_children(flows: Flows) -> N
     assert flows.effects == ["pay", "pay", "good", "bad", "bad"]
 
 
-def test_retry_after_compensation_keeps_failure(flows: Flows) -> None:
+def test_retry_after_later_step_keeps_failure(flows: Flows) -> None:
     def part(times: int) -> str:
         return flows.failing(f"part-{times}", times)
 
@@ -232,13 +233,16 @@ MISUSES: dict[str, Callable[[Any], object]] = {
     "asynchronous": lambda task: task.step("a", asyncio.sleep, 0),
     "expected a name": lambda task: task.step("", int),
     "expected calls": lambda task: task.all("a", [1]),
-    "now a run step": lambda task: [task.sleep("a", 0), task.release(0)] if task.attempt == 1 else task.step("a", int),
+    "takes the step's arguments": lambda task: task.step("a", divmod, 1, 2, undo=lambda: None),
+    "parameter `undo`": lambda task: task.step("a", lambda undo: undo, undo=True),
+    "reserved": lambda task: task.step("undo(a)", int),
+    "190 bytes": lambda task: task.step("a" * 191, int, undo=int),
     "colour": lambda task: task.call("a", {"colour": 1}),
     "cannot record": lambda task: task.all("a", [{"kind": "part"}] * 10_001),
 }
 
 
-@pytest.mark.parametrize("message", MISUSES, ids=lambda message: message.replace(" ", "-"))
+@pytest.mark.parametrize("message", MISUSES, ids=lambda message: re.sub(r"\W+", "-", message))
 def test_misuse_fails_job_without_retry(flows: Flows, message: str) -> None:
     def parent() -> None:
         with contextlib.suppress(BaseException):
@@ -254,11 +258,7 @@ def test_misuse_fails_job_without_retry(flows: Flows, message: str) -> None:
 @pytest.mark.parametrize("result", [object, lambda: "x" * (3 << 20)], ids=["unencodable", "oversized"])
 def test_unstorable_result_fails_its_step_without_retry(flows: Flows, result: Callable[[], object]) -> None:
     def parent() -> None:
-        try:
-            current_task().step("book", lambda: flows.effect("book") and result())
-        except raftq.StepFailed:
-            current_task().using(compensation=True).step("undo", flows.effect, "undo")
-            raise
+        current_task().step("book", lambda: flows.effect("book") and result(), undo=lambda: flows.effect("undo"))
 
     assert "cannot store the result" in failure(flows.start(parent, retries=3)).error
     assert flows.effects == ["book", "undo"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import tempfile
 from collections.abc import Callable
@@ -41,7 +42,12 @@ def pages(language: str, names: str) -> list[str]:
 
 
 def run_examples(tree: Path) -> Results:
-    return {"check": failure_of(run(["examples/check"], tree))}
+    """The check stops at the first example that fails, so it runs again without that one."""
+    failure = failure_of(run(["examples/check"], tree))
+    if failure and (example := re.search(r"the example (\S+) failed", failure)):
+        (tree / "examples" / example[1] / "run").unlink()
+        return {example[1]: failure, **run_examples(tree)}
+    return {"check": failure}
 
 
 def run_python(tree: Path) -> Results:

@@ -12,6 +12,8 @@ from local_cluster import ROOT
 RELEASE = subprocess.check_output(["bash", "-c", '. scripts/lib/releases && printf %s "${releases[-1]}"'], cwd=ROOT, text=True)
 VERSION = (ROOT / "tests/fixtures/released" / RELEASE / "version").read_text().strip()
 RELEASED_PATHS = ["README.md", "clients", "docs", "examples", "scripts", "src/api/openapi.json"]
+#: The copy of the release's Python package, because today's workers need today's nodes.
+RELEASED_PYTHON = "released-python"
 
 #: Today's files, as patterns for `Path.glob`.
 CURRENT_PATHS = [
@@ -30,6 +32,7 @@ def build_tree(tree: Path) -> None:
     archive = subprocess.run(["git", "archive", RELEASE, *RELEASED_PATHS], cwd=ROOT, check=True, stdout=subprocess.PIPE)
     tree.mkdir()
     subprocess.run(["tar", "-x", "-C", tree], input=archive.stdout, check=True)
+    shutil.copytree(tree / "clients/python/src", tree / RELEASED_PYTHON)
 
     for path in current_paths(tree):
         if path.is_dir():

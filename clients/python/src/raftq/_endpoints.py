@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from ._codec.plain import json_copy
-from ._running_job import parent_header
+from ._running_job import check_submission, parent_header
 from ._wire.request import Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import CallKey, serialize_spec, times_to_ms
@@ -157,6 +157,7 @@ def job_action(job_id: int, name: str, fields: Mapping[str, Any]) -> Request[Fie
 
 def send_signal(job_id: int, name: str, value: Any, key: str | None) -> Request[Fields]:
     """Unlike an idempotency key, the signal's key never expires."""
+    check_submission()
     body = {"name": name, "value": json_copy(value), "key": uuid.uuid4().hex if key is None else key}
     return write("POST", f"/v1/jobs/{job_id}/signals", body, identity)
 
@@ -172,8 +173,11 @@ def signal_unique(unique: str, name: str, value: Any, key: str | None, spec: Map
     return request._replace(headers=parent_header())
 
 
-def retry(job_id: int, from_step: str | None) -> Request[Fields]:
-    return job_action(job_id, "retry", {} if from_step is None else {"from_step": from_step})
+def retry(job_id: int, from_step: str | None, accept_code: bool) -> Request[Fields]:
+    fields: Fields = {} if from_step is None else {"from_step": from_step}
+    if accept_code:
+        fields["accept_code"] = True
+    return job_action(job_id, "retry", fields)
 
 
 def replay(
@@ -194,10 +198,12 @@ def inputs(job_id: int, lease: int, after: str | None) -> Request[Fields]:
 
 
 def rerun(job_id: int) -> Request[int]:
+    check_submission()
     return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda response: int(response["id"]))
 
 
 def rerun_all(ids: list[int]) -> Request[list[int]]:
+    check_submission()
     return write("POST", "/v1/jobs/rerun", {"ids": ids}, _copies)
 
 
@@ -209,14 +215,16 @@ def _copies(response: Fields) -> list[int]:
     return [result["id"] for result in results]
 
 
-def bulk(action: str, select: Mapping[str, Any], after: str | None, totals: BulkResult) -> Request[tuple[BulkResult, str | None]]:
+def bulk(
+    action: Fields, select: Mapping[str, Any], after: str | None, totals: BulkResult
+) -> Request[tuple[BulkResult, str | None]]:
     """Applies an action to one chunk of a selection. The result contains the new totals and the cursor for the next chunk."""
 
     def read(response: Fields) -> tuple[BulkResult, str | None]:
         counts = (response["changed"], response["refused"], response.get("skipped_on_hold", 0))
         return BulkResult(*map(sum, zip(totals, counts))), response["next"]
 
-    request = write("POST", "/v1/jobs/bulk", {"do": action, "select": select, "after": after}, read)
+    request = write("POST", "/v1/jobs/bulk", {**action, "select": select, "after": after}, read)
     return _in_run(request) if select.get("group") else request
 
 
@@ -240,8 +248,8 @@ def edit(job_id: int, patch: Mapping[str, Any]) -> Request[Fields]:
     return write("PATCH", f"/v1/jobs/{job_id}", fields, _changed)
 
 
-def delete(job_id: int) -> Request[Fields]:
-    return write("DELETE", f"/v1/jobs/{job_id}", {}, _changed)
+def delete(job_id: int, force: bool) -> Request[Fields]:
+    return write("DELETE", f"/v1/jobs/{job_id}", {"force": True} if force else {}, _changed)
 
 
 def _signaled(response: Any) -> Submitted:

@@ -18,6 +18,8 @@ log = logging.getLogger("raftq")
 
 #: The ID of the job whose handler is running.
 running_job: ContextVar[int | None] = ContextVar("running_job", default=None)
+#: Raises an exception if the running workflow must not submit a job or send a signal now.
+submission_check: ContextVar[Callable[[], None] | None] = ContextVar("submission_check", default=None)
 
 
 class _ProcessJobs:
@@ -102,8 +104,20 @@ def _export(variables: Mapping[str, str | None]) -> dict[str, str | None]:
     return previous
 
 
+def has_own_process() -> bool:
+    return _process.sole is not None
+
+
+def check_submission() -> None:
+    if (check := submission_check.get()) is not None:
+        check()
+
+
 def parent_header(*, is_submission: bool = True) -> str:
     """Returns the header line that names the current handler's job, or else the job that runs in this process."""
+    if is_submission:
+        check_submission()
+
     handled_job = running_job.get() or _process.sole
     if is_submission and handled_job is None and _process.scheduled and not _process.has_warned:
         _process.has_warned = True

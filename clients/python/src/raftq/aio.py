@@ -316,15 +316,15 @@ class Client(PicklableClient):
         ids = [job if isinstance(job, int) else job.id for job in jobs]
         return [Job(self, copy) for copy in await self.call(endpoints.rerun_all(ids))] if ids else []
 
-    async def retry(self, **select: object) -> BulkResult:
+    async def retry(self, *, accept_code: bool = False, **select: object) -> BulkResult:
         """Retries the jobs that match the filters of `jobs`, for example `group="sweep"`. Skips the jobs that are on hold."""
-        return await self._bulk("retry", select)
+        return await self._bulk({"do": "retry", **({"accept_code": True} if accept_code else {})}, select)
 
     async def unhold(self, **select: object) -> BulkResult:
         """Lifts the holds of the jobs that match the filters of `jobs`, for example after `max_fails` has stopped a group."""
-        return await self._bulk("unhold", select)
+        return await self._bulk({"do": "unhold"}, select)
 
-    async def _bulk(self, action: str, select: Mapping[str, object]) -> BulkResult:
+    async def _bulk(self, action: dict[str, object], select: Mapping[str, object]) -> BulkResult:
         totals, after = await self.call(endpoints.bulk(action, select, None, BulkResult()))
         while after is not None:
             totals, after = await self.call(endpoints.bulk(action, select, after, totals))
@@ -495,15 +495,15 @@ class Job(JobFields):
         return recipient.with_signal(response)
 
     async def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None, force: bool = False) -> Self:
-        """Cancels the job. A running job requires `kill` or `after_op`. `force` also skips a workflow's compensation."""
+        """Cancels the job. A running job requires `kill` or `after_op`. `force` also discards a workflow's undos."""
         return await self._do("cancel", kill=kill, after_op=after_op, reason=reason, **({"force": True} if force else {}))
 
-    async def retry(self, *, from_step: str | None = None) -> Self:
+    async def retry(self, *, from_step: str | None = None, accept_code: bool = False) -> Self:
         """Runs a failed or canceled job again, or starts a retrying or scheduled job now. A job on hold raises `Conflict`.
 
-        A workflow repeats `from_step` and all later steps.
+        A workflow repeats `from_step` and all later steps. With `accept_code`, a diverged workflow continues with the new code.
         """
-        return self._changed(await self._client.call(endpoints.retry(self.id, from_step)))
+        return self._changed(await self._client.call(endpoints.retry(self.id, from_step, accept_code)))
 
     async def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
@@ -529,9 +529,9 @@ class Job(JobFields):
         """Changes fields of an unclaimed job. `None` clears a field."""
         return self._changed(await self._client.call(endpoints.edit(self.id, patch)))
 
-    async def delete(self) -> None:
-        """Deletes an unclaimed job."""
-        await self._client.call(endpoints.delete(self.id))
+    async def delete(self, *, force: bool = False) -> None:
+        """Deletes an unclaimed job. A workflow with pending undos requires `force`, which discards them."""
+        await self._client.call(endpoints.delete(self.id, force))
 
     async def log(self) -> AsyncIterator[dict[str, Any]]:
         """Yields the entries of the job's log."""

@@ -335,15 +335,15 @@ class Client(BaseClient, PicklableClient):
         ids = [job if isinstance(job, int) else job.id for job in jobs]
         return [Job(self, copy) for copy in self.call(endpoints.rerun_all(ids))] if ids else []
 
-    def retry(self, **select: object) -> BulkResult:
+    def retry(self, *, accept_code: bool = False, **select: object) -> BulkResult:
         """Retries the jobs that match the filters of `jobs`, for example `group="sweep"`. Skips the jobs that are on hold."""
-        return self._bulk("retry", select)
+        return self._bulk({"do": "retry", **({"accept_code": True} if accept_code else {})}, select)
 
     def unhold(self, **select: object) -> BulkResult:
         """Lifts the holds of the jobs that match the filters of `jobs`, for example after `max_fails` has stopped a group."""
-        return self._bulk("unhold", select)
+        return self._bulk({"do": "unhold"}, select)
 
-    def _bulk(self, action: str, select: Mapping[str, object]) -> BulkResult:
+    def _bulk(self, action: dict[str, object], select: Mapping[str, object]) -> BulkResult:
         totals, after = self.call(endpoints.bulk(action, select, None, BulkResult()))
         while after is not None:
             totals, after = self.call(endpoints.bulk(action, select, after, totals))
@@ -498,15 +498,15 @@ class Job(JobFields):
         return self
 
     def cancel(self, *, kill: bool = False, after_op: bool = False, reason: str | None = None, force: bool = False) -> Self:
-        """Cancels the job. A running job requires `kill` or `after_op`. `force` also skips a workflow's compensation."""
+        """Cancels the job. A running job requires `kill` or `after_op`. `force` also discards a workflow's undos."""
         return self._do("cancel", kill=kill, after_op=after_op, reason=reason, **({"force": True} if force else {}))
 
-    def retry(self, *, from_step: str | None = None) -> Self:
+    def retry(self, *, from_step: str | None = None, accept_code: bool = False) -> Self:
         """Runs a failed or canceled job again, or starts a retrying or scheduled job now. A job on hold raises `Conflict`.
 
-        A workflow repeats `from_step` and all later steps.
+        A workflow repeats `from_step` and all later steps. With `accept_code`, a diverged workflow continues with the new code.
         """
-        return self._changed(self.client.call(endpoints.retry(self.id, from_step)))
+        return self._changed(self.client.call(endpoints.retry(self.id, from_step, accept_code)))
 
     def rerun(self) -> Job:
         """Submits a copy of the job, even if the job succeeded, and returns the copy."""
@@ -532,9 +532,9 @@ class Job(JobFields):
         """Changes fields of an unclaimed job. `None` clears a field."""
         return self._changed(self.client.call(endpoints.edit(self.id, patch)))
 
-    def delete(self) -> None:
-        """Deletes an unclaimed job."""
-        self.client.call(endpoints.delete(self.id))
+    def delete(self, *, force: bool = False) -> None:
+        """Deletes an unclaimed job. A workflow with pending undos requires `force`, which discards them."""
+        self.client.call(endpoints.delete(self.id, force))
 
     def log(self) -> Iterator[dict[str, Any]]:
         """Yields the entries of the job's log."""

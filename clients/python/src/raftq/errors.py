@@ -303,7 +303,7 @@ class StepFailed(Error):
         self.error = error
         #: The class name of the step's exception.
         self.error_type = error_type
-        #: The reason of a `Fail`, or why the step was ended, such as `time`, `lost_contact` or `canceled`.
+        #: The reason of a `Fail`, or why the step was ended, such as `time` or `lost_contact`.
         self.reason = reason
         #: The `data` of a `Fail`, after a JSON round trip.
         self.data = data
@@ -318,10 +318,6 @@ class StepFailed(Error):
 
 class StepTimedOut(StepFailed):
     """The timeout of a wait for a signal has expired, or the code of a step has exceeded a time limit."""
-
-
-class StepCanceled(StepFailed):
-    """The workflow was canceled before this step had an outcome. Compensate, and then raise the error again."""
 
 
 class OutputIncomplete(Error):

@@ -23,6 +23,8 @@ OnConflict = Literal["keep", "retry_failed", "skip_succeeded", "add_if_failed", 
 #: The key in `meta` for the array index of a job that is not a command, and therefore has no environment.
 INDEX_KEY = "raftq_index"
 
+USE_UNDO = 'give each step its own undo instead, as in task.step("charge", charge, order, undo=refund)'
+
 
 class CallKey(str):
     """A `unique` key that was derived from a call instead of chosen by the caller."""
@@ -123,8 +125,6 @@ class FunctionOptions(Options, Shorthands, Timing, total=False):
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | list[type[BaseException]]
     unique_call: bool
     remove: bool
-    #: Only for the decorator: whether canceling the workflow lets it run its compensation.
-    compensate_on_cancel: bool
     #: Only for the decorator: the plain kind that the function serves.
     kind: str
     #: Only for `using`: makes it safe to repeat the call.

@@ -224,7 +224,7 @@ class Function(Generic[P, T]):
 
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
         """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
-        for name in ("retry_on", "kind", "compensate_on_cancel", *(plain_kind.PER_CALL if "kind" in self.options else ())):
+        for name in ("retry_on", "kind", *(plain_kind.PER_CALL if "kind" in self.options else ())):
             if name in options:
                 raise TypeError(f"cannot set {name} for one call: declare it in the decorator, as in @client.task({name}=...)")
         return type(self)(self.client, self.name, self.body, function_options.merge(self.options, options), (self, options))
@@ -544,7 +544,6 @@ class FunctionRegistry:
             function_options.enforce_stored_deadline(call, job.get("scheduled_at"))
         task.retry_on = function.options.get("retry_on", BaseException)
         task.is_removed = bool(call.get("remove", function.options.get("remove")))
-        task.compensate_on_cancel = function.options.get("compensate_on_cancel", False)
         task.stop.limit(function_options.time_limit(task, call, function.options.get("timeout_s")))
 
         watch = new_watch(task) if new_watch else None

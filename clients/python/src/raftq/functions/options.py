@@ -13,13 +13,13 @@ import warnings
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ..spec import CallKey, FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
+from ..spec import USE_UNDO, CallKey, FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
 from .naming import job_name
 
 #: These options are not sent as job fields.
-CLIENT_OPTIONS = ("retry_on", "unique_call", "remove", "compensate_on_cancel")
+CLIENT_OPTIONS = ("retry_on", "unique_call", "remove")
 #: The fields of a decorator that a continuation does not get from its predecessor.
 NOT_INHERITED = ("kind", "groups", "delay_ms", "run_at_ms", "expire_ms")
 
@@ -28,6 +28,8 @@ Invocation = dict[str, Any]
 
 def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     """Validates the options and returns a deep copy, because the caller may mutate them. Raises `ValueError` or `TypeError`."""
+    if "compensate_on_cancel" in options:
+        raise TypeError(f"cannot use compensate_on_cancel: {USE_UNDO}")
     unknown = unknown_field(options, FunctionOptions, Spec)
     if unknown is not None:
         # The function remains usable locally and in a worker, and a newer cluster might know the option.

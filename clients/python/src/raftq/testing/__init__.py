@@ -1,8 +1,9 @@
-"""Fixtures for an application's tests: `Node`, which is a real node, and the inline mode behind `Client.testing`."""
+"""Fixtures for an application's tests: a real `Node`, `check_replays`, and the inline mode behind `Client.testing`."""
 
 from .node import Node
+from .replays import check_replays
 
-__all__ = ["IgnoredOptionWarning", "Node"]
+__all__ = ["IgnoredOptionWarning", "Node", "check_replays"]
 
 
 class IgnoredOptionWarning(UserWarning):

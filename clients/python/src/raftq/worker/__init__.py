@@ -125,6 +125,7 @@ class Worker:
             "kinds": [kinds] if isinstance(kinds, str) else list(kinds),
             "steps": True,
             "step_outcomes": True,
+            "undo": True,
         }
         if lease is not None:
             self._claim["lease_ms"] = int(lease * 1000)

@@ -15,7 +15,7 @@ from contextlib import (
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, Union
 
-from .._running_job import identify
+from .._running_job import identify, submission_check
 from .coroutine_watch import CoroutineWatch
 from .task import Task
 
@@ -80,6 +80,9 @@ class Pipeline:
         for variable, value in self.variables.items():
             variable.set(value)
 
+        if self._hooks:
+            submission_check.set(None)  # Middleware is meant to run in every replay.
+
         run_at = task.scheduled_at if "schedule" in task.claimed else None
         with identify(task.id, run_at, owns_process=self.owns_process):
             awaiter = Awaiter(owns_process=self.owns_process)
@@ -116,16 +119,21 @@ class Pipeline:
 
 
 def _call_handler(handle: Callable[[Task], object], task: Task, watch: CoroutineWatch | None, awaiter: Awaiter) -> None:
+    def wait(awaitable: Awaitable[T]) -> T:
+        return awaiter.run(awaitable, None if watch is None else watch.should_cancel)
+
     try:
         task.load_steps()
         result = handle(task)
-        if inspect.iscoroutine(result):
-            should_cancel = None if watch is None else watch.should_cancel
-            result = awaiter.run(_cancelable_by_steps(result, task), should_cancel)
-        task.result = result
+        task.result = wait(_cancelable_by_steps(result, task)) if inspect.iscoroutine(result) else result
+    except (SystemExit, KeyboardInterrupt):
+        raise
     except BaseException as error:
-        if task.ending is None or isinstance(error, (SystemExit, KeyboardInterrupt)):
+        task.review_steps(error, wait)
+        if task.ending is None:
             raise
+    else:
+        task.review_steps(None, wait)
 
     task.raise_ending()
 
@@ -133,12 +141,19 @@ def _call_handler(handle: Callable[[Task], object], task: Task, watch: Coroutine
 async def _cancelable_by_steps(handler: Awaitable[T], task: Task) -> T:
     import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
 
+    from .workflow.awaiting import settle  # noqa: PLC0415
+
     task.asyncio_task = asyncio.current_task()
+    work = None if task.scope is None else task.scope.observe_loop()
     try:
-        result: T = await (handler if task.scope is None else task.scope.observe_loop().observe_handler(handler))
-        return result
-    finally:
-        task.close_steps()
+        result: T = await (handler if work is None else work.observe_handler(handler))
+        if work is not None and work.has_other_tasks:
+            await settle()
+    except BaseException as error:
+        await task.close_steps(error)
+        raise
+    await task.close_steps(None)
+    return result
 
 
 def as_context_manager(hook: Callable[..., Any]) -> Callable[..., Any]:

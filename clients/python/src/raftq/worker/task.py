@@ -26,7 +26,7 @@ from .outcomes import Snooze as Snooze  # noqa: PLC0414
 from .signals import Stopped
 from .stop_state import StopCause, StopState
 from .updates import TaskUpdates
-from .workflow.methods import Continued, Suspended, has_step_failure
+from .workflow.methods import Continued, Suspended, Undone, has_step_failure
 from .workflow.pending_work import is_in_event_loop
 
 if TYPE_CHECKING:
@@ -265,6 +265,7 @@ class Task(TaskUpdates):
         if self.stop.noticed == "lost":
             return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
 
+        self.review_steps(None)
         specs = [serialize_spec(spec) for spec in jobs]
         if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
@@ -294,15 +295,16 @@ class Task(TaskUpdates):
         if self.stop.cause == "timeout" or self.stop.noticed in ("shutdown", "lost"):
             return self.interrupt(str(error))
 
+        if self._workflow is not None:
+            self.review_steps(Fail(reason, error))
+            retryable = retryable and not self._workflow.has_step_failed  # A retry would only replay the step's error.
+            self._workflow.is_last = not retryable
+
         fields = {"do": "finish", "outcome": "failure", "fail_reason": printable(reason) or "failed"}
         fields["error"] = shorten(str(error), ERROR_BYTES_MAX)
         optional_fields: dict[str, Any] = {} if retryable else {"retryable": False}
         if delay is not None:
             optional_fields["delay_ms"] = _ms(delay)
-        if self._workflow is not None and self._workflow.failed_steps:
-            optional_fields["failed_steps"] = self._workflow.failed_steps
-        if self._workflow is not None:
-            self._workflow.is_last = not retryable
         if self._is_failed_by_handler:
             optional_fields["raised_by_handler"] = True
         if summary:
@@ -313,7 +315,7 @@ class Task(TaskUpdates):
 
     @property
     def _is_failed_by_handler(self) -> bool:
-        """Whether a failure now would be a workflow's own decision, after which a final run has nothing to compensate."""
+        """Whether a failure now would be a workflow's own decision, which needs no final run."""
         run = self._workflow
         if self.scope is None:
             return False  # Without a scope, this task only supervises a handler in another process.
@@ -366,6 +368,8 @@ class Task(TaskUpdates):
         is_unwinding = self._workflow is not None and self._workflow.ending is not None
         is_exit = isinstance(error, (SystemExit, KeyboardInterrupt))
         must_propagate = error is not None and _is_shutdown(error) and (is_exit or not is_unwinding)
+        if not must_propagate:
+            self.review_steps(error)
 
         if self.ended:
             if error is not None and not (must_propagate or is_unwinding or isinstance(error, Suspended)):
@@ -384,8 +388,12 @@ class Task(TaskUpdates):
         if isinstance(ending, Continued):
             removal = {"remove": True} if self.is_removed else {}
             self._end({"do": "finish", "outcome": "success", "continue_as": ending.spec, **removal})
+        elif isinstance(ending, Undone):
+            self._end({"do": "finish", "outcome": "success"})
         elif isinstance(ending, Suspended):
-            self._send(self._run.suspension())
+            with self._run.changed:
+                members = self._run.outbox.suspension()
+            self._send(members)
         else:
             self._report(ending)
 
@@ -441,13 +449,9 @@ class Task(TaskUpdates):
     def outcome_item(self, fields: Mapping[str, Any]) -> bytes:
         """Encodes a `finish` or `bury` call."""
         outcome = fields.get("outcome")
-        if outcome is not None and self._workflow is not None:
-            self._workflow.review_outcome(is_success=outcome == "success")
-
         # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
         if outcome == "failure" or (outcome == "success" and self._is_workflow):
-            receipt = {} if self._workflow is None else self._workflow.receipt_for(outcome)
-            fields = {**fields, "receipt": receipt}
+            fields = {**fields, **({"receipt": {}} if self._workflow is None else self._workflow.outcome_fields(outcome))}
         return self.item(to_json(fields)[1:-1].decode())
 
     def begins_with(self, item: bytes, members: bytes) -> bool:

@@ -145,9 +145,9 @@ class TaskUpdates(WorkflowMethods):
 
     @property
     def _is_unwinding(self) -> bool:
-        """Whether the caller is code outside steps that runs only because a step has ended the run."""
+        """Whether the caller is code outside steps that runs only because a step has ended the run, or to supply undos."""
         run = self._workflow
-        return run is not None and run.is_cut_short and run.origin_step is None
+        return run is not None and (run.is_cut_short or run.is_undoing) and run.origin_step is None
 
     def _emit_outside_steps(self, value: str) -> None:
         if not self._is_unwinding:

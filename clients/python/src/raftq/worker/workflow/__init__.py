@@ -5,7 +5,7 @@
                                         ▼  │
                                        suspender ───────────► replay, suspend
 
-`receipt` has what those calls report about the handler, and `pending_work` tells whether the handler is idle. `_catch_up` finds
-the step that receives the cause of a final run.
+`receipt` has what those calls report about the handler, and `pending_work` tells whether the handler is idle.
+`divergence` compares a replay with its history, and `undo` runs the undos after the replay of an undo run.
 `rules` checks each call of a step, and `state` builds on it. These modules are imported only when a job uses steps.
 """

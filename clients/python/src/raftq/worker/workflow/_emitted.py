@@ -7,15 +7,13 @@ from collections import Counter
 from collections.abc import Callable
 
 from ..._wire.request import Fields, to_json
-from .history import History
 
 
 class EmittedValues:
     def __init__(self, replay: Fields, send: Callable[[str], None]) -> None:
         """`replay` is that field of the grant."""
         self._send = send
-        self._has_places = bool(replay.get("places"))
-        self._last_place: int = replay.get("last_place" if self._has_places else "received", -1)
+        self._last_place: int = replay.get("last_place", -1)
         #: An earlier run had emitted this many values, and had nothing left to do, when it reached `_settled_place`.
         self._settled_count: int = replay.get("emitted", 0)
         self._settled_place: int = replay.get("received", 0) if self._settled_count else -1
@@ -32,28 +30,11 @@ class EmittedValues:
         self._unsettled: set[int] = set()
         self._has_raced = False
 
-        self._received: int = replay.get("received", 0)
         #: Up to this place, an earlier run had work left that could emit more values.
-        self._unfinished_place = self._received if replay.get("emitted") == 0 else -1
-        #: The order of the first code step whose outcome no receipt covers, until the handler receives it.
-        self._awaited_order: float | None = None
-        #: The steps at which the earlier run stopped, until the handler calls one of them.
-        self._last_steps: set[str] = set()
-
-    def on_loaded(self, history: History) -> None:
-        uncovered = ((name, step) for name, step in history.outcomes() if step.type == "run" and step.order >= self._received)
-        orders = (step.order for name, step in uncovered if (history.record(name) or {}).get("status") != "abandoned")
-        self._awaited_order = next(orders, None)
-        self._last_steps = {name for order, name in history.orders() if order >= self._received}
-
-    def on_called(self, name: str) -> None:
-        if name in self._last_steps:
-            self._last_steps = set()
+        self._unfinished_place: int = replay.get("received", 0) if replay.get("emitted") == 0 else -1
 
     def on_delivered(self, order: int) -> None:
         with self._lock:
-            if order == self._awaited_order:
-                self._awaited_order = None
             self._place = order + 1
             self._is_settled &= self._place <= self._settled_place
 
@@ -75,17 +56,17 @@ class EmittedValues:
             self._counts[place] += 1
             self.count += 1
 
+    def discard(self) -> None:
+        with self._lock:
+            self._held = []
+
     def flush(self) -> None:
         """Sends the held values, unless they are all that an earlier run has sent."""
         with self._lock:
             held, self._held = self._held, []
             ambiguous = self._unsettled if self._has_raced else set()
             self._unsettled = set()
-            # If a step was removed, later values take the place before it, and no count shows which of them are new.
-            has_skipped_step = self._awaited_order is not None
-            if self._last_steps:
-                ambiguous = ambiguous | {place for place, _, _ in held if place == self._received}
-            is_settled = not has_skipped_step and not ambiguous and all(place <= self._settled_place for place, _, _ in held)
+            is_settled = not ambiguous and all(place <= self._settled_place for place, _, _ in held)
             if is_settled and self.count == self._settled_count:
                 return
 
@@ -93,13 +74,10 @@ class EmittedValues:
             total = sum(count for place, count in self._counts.items() if place <= self._settled_place) if held else 0
             has_shifted = 0 <= self._settled_place <= self._place and total != self._settled_count
             for place, number, value in held:
-                is_ambiguous = has_shifted or has_skipped_step or place in ambiguous or place <= self._unfinished_place
+                is_ambiguous = has_shifted or place in ambiguous or place <= self._unfinished_place
                 count = None if is_ambiguous else self._counts[place]
                 uncertain = count is None or place > self._settled_place
                 self._send_at(value, {"after": place, "number": number, "count": count, "uncertain": uncertain})
 
     def _send_at(self, value: str, place: Fields) -> None:
-        if self._has_places:
-            self._send(f'{{"value":{value},"place":{to_json(place).decode()}}}')
-        else:
-            self._send(f'{{"value":{value}}}')
+        self._send(f'{{"value":{value},"place":{to_json(place).decode()}}}')

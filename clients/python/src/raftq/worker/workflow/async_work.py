@@ -1,6 +1,6 @@
 """Records the asyncio tasks, futures and timers that a handler creates outside its steps.
 
-The records come from wrappers around four public methods of the event loop. Counting the open steps alone would not do: it cannot
+The records come from wrappers around five public methods of the event loop. Counting the open steps alone would not do: it cannot
 tell `gather` of two waits, which should suspend immediately, from a wait next to I/O or inside a timeout, which must not.
 """
 
@@ -80,6 +80,8 @@ class AsyncWork:
         self._is_observed = _observe(self._loop)
         self._tasks: dict[asyncio.Future[Any] | None, ObservedCoroutine] = {asyncio.current_task(): ObservedCoroutine(None)}
         self.futures: WeakSet[asyncio.Future[Any]] = WeakSet()
+        #: The futures of calls in other threads.
+        self.requests: WeakSet[asyncio.Future[Any]] = WeakSet()
         self.timers: WeakSet[asyncio.TimerHandle] = WeakSet()
 
     def observe_handler(self, handler: object) -> ObservedCoroutine:
@@ -104,13 +106,15 @@ class AsyncWork:
         awaited = (coroutine.awaited for coroutine in self._tasks.values())
         return self._is_observed and all(isinstance(future, StepTurn) and not future.done() for future in awaited)
 
+    @property
+    def has_other_tasks(self) -> bool:
+        return len(self._tasks) > 1
+
     def is_pending(self, *, counts_timeouts: bool) -> bool:
         """Returns whether anything but a step might continue the handler. A timer that no task awaits is a timeout."""
         if not self._is_observed or self._loop is not asyncio.get_running_loop():
             return True
-        # A timer that has just become due may not have run yet.
-        expired_at = self._loop.time() - TIMER_MARGIN_S
-        has_timers = any(not timer.cancelled() and timer.when() > expired_at for timer in self.timers)
+        has_timers = self._has_timers()
         if has_timers and counts_timeouts:
             return True
 
@@ -119,9 +123,38 @@ class AsyncWork:
         if any(not future.done() and future not in awaited for future in self.futures):
             return True
 
-        parked = (coroutine for coroutine in coroutines if isinstance(coroutine.awaited, StepTurn))
-        workflow_files = {function.co_filename for coroutine in parked for function in coroutine.awaiting_functions()}
-        return not all(self._is_idle(coroutine, set() if has_timers else workflow_files) for coroutine in coroutines)
+        workflow_files = set() if has_timers else self._workflow_files()
+        return not all(self._is_idle(coroutine, workflow_files) for coroutine in coroutines)
+
+    def known_work(self, *, counts_timeouts: bool) -> str | None:
+        """Describes the pending work, unless it is a lock, a queue or a plain future, which a step's outcome might release."""
+        if counts_timeouts and self._has_timers():
+            return "a timer or a timeout"
+        if any(not request.done() for request in self.requests):
+            return "a call in another thread"
+
+        handler = next(iter(self._tasks.values())).awaiting_functions()[:1]
+        doubted_files = self._workflow_files() | {function.co_filename for function in (*handler, *HANDOFFS)}
+        for coroutine in self._tasks.values():
+            functions = coroutine.awaiting_functions()
+            if not functions:
+                continue
+            if coroutine.awaited is None or coroutine.awaited.done():
+                is_known = asyncio.current_task() is None  # Otherwise, a blocking call has merely delayed the task's turn.
+            else:
+                is_known = not self._is_idle(coroutine, set()) and functions[-1].co_filename not in doubted_files
+            if is_known:
+                return f"the asyncio task of {functions[0].co_name}()"
+        return None
+
+    def _has_timers(self) -> bool:
+        # A timer that has just become due may not have run yet.
+        expired_at = self._loop.time() - TIMER_MARGIN_S
+        return any(not timer.cancelled() and timer.when() > expired_at for timer in self.timers)
+
+    def _workflow_files(self) -> set[str]:
+        parked = (coroutine for coroutine in self._tasks.values() if isinstance(coroutine.awaited, StepTurn))
+        return {function.co_filename for coroutine in parked for function in coroutine.awaiting_functions()}
 
     def _is_idle(self, coroutine: ObservedCoroutine, workflow_files: set[str]) -> bool:
         """Returns whether a task only waits for a step, or for the handler's other tasks."""
@@ -153,6 +186,7 @@ def _observe(loop: Any) -> bool:
         if loop not in _observed_loops:
             loop.create_task = partial(_create_task, loop.create_task)
             loop.create_future = partial(_create_future, loop.create_future)
+            loop.run_in_executor = partial(_create_request, loop.run_in_executor)
             loop.call_at = partial(_create_timer, loop.call_at)
             loop.call_later = partial(_create_timer, loop.call_later)
             _observed_loops.add(loop)
@@ -184,6 +218,13 @@ def _create_future(create: Callable[[], asyncio.Future[Any]]) -> asyncio.Future[
     if work := _current_work():
         work.futures.add(future)
     return future
+
+
+def _create_request(create: Callable[..., asyncio.Future[Any]], *args: Any, **options: Any) -> asyncio.Future[Any]:
+    request = create(*args, **options)
+    if (work := _current_work()) and asyncio.isfuture(request):
+        work.requests.add(request)
+    return request
 
 
 def _create_timer(create: Callable[..., asyncio.TimerHandle], *args: Any, **options: Any) -> asyncio.TimerHandle:

@@ -1,7 +1,8 @@
 """Decides when the concurrent calls of an asynchronous handler start and continue.
 
 Outcomes are delivered one at a time, in the order of their commits, and the handler reacts to each before it receives the next.
-Concurrent code therefore takes the same branches in every run.
+Concurrent code therefore takes the same branches in every run. The handler has reacted once all of its tasks wait for steps
+again, or else after a fixed number of the loop's iterations. Unlike a timer, neither condition depends on the machine's load.
 """
 
 from __future__ import annotations
@@ -12,29 +13,52 @@ import heapq
 import inspect
 from collections import deque
 from concurrent.futures import Future
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
 from ..._transport.clock import now
+from .async_work import StepTurn
 from .call import Call
 from .methods import Suspended
 from .pending_work import current_step
 from .rules import Enter
-from .settling import SettlingScheduler
 from .state import RunState
 from .step import Step
 from .step_code import executing, executing_detached, expire, start_thread
 from .suspender import POLL_INTERVAL_S
 
-# How long a replay waits for busy code to call the step that is next in the order. A deploy may have removed that step.
-MISSING_STEP_S = 5.0
-MISSING_STEP_POLL_S = 0.005
+# Each level of `gather`, `wait` or `TaskGroup` between a step and the code that awaits it takes up to three iterations.
+SETTLE_ITERATIONS = 32
+SHORT_POLL_S = 0.005
 
 
-class CallScheduler(SettlingScheduler):
+async def settle() -> None:
+    """Lets the tasks that the handler has just created or canceled react, usually before any scheduler decides."""
+    for _ in range(SETTLE_ITERATIONS // 2):
+        await asyncio.sleep(0)
+
+
+async def join_steps(run: RunState) -> None:
+    """Waits for the running steps of a handler that has ended."""
+    if run.calls:
+        await settle()
+    while run.executing and not run.must_stop:  # noqa: ASYNC110  Other threads also end steps.
+        await asyncio.sleep(SHORT_POLL_S)
+
+
+class CallScheduler:
+    """The steps of one run that are suspended in one event loop. Only `notify` is for other threads."""
+
     def __init__(self, run: RunState) -> None:
-        super().__init__(run)
+        self.loop = asyncio.get_running_loop()
         self._run = run
+        self._work = run.scope.async_work
+        self.parked: dict[object, asyncio.Future[Any]] = {}
+        self._iterations_left = 0
+        self._timer: asyncio.TimerHandle | None = None
+        self._has_canceled = False
+
         #: The calls that have received an outcome since the last decision. Any thread can append.
         self._arrived: deque[Call] = deque()
         #: A heap of the calls that have an outcome.
@@ -53,9 +77,10 @@ class CallScheduler(SettlingScheduler):
                 run.schedulers = [*(other for other in run.schedulers if not other.loop.is_closed()), scheduler]
         return scheduler
 
-    @property
-    def has_calls(self) -> bool:
-        return bool(self._parked)
+    def notify(self) -> None:
+        """Signals that the run has changed."""
+        with suppress(RuntimeError):  # The loop is closed.
+            self.loop.call_soon_threadsafe(self._on_change, context=contextvars.Context())
 
     async def call(self, enter: Enter) -> tuple[Step, Any]:
         run = self._run
@@ -68,10 +93,15 @@ class CallScheduler(SettlingScheduler):
                 while await self._park(call):
                     await self._execute(call)
                 return run.deliver(call)
+            except asyncio.CancelledError:
+                if not self._has_canceled:  # The handler has canceled the call, perhaps just before its own end.
+                    for step in call.steps:
+                        run.unreceived.pop(step.name, None)
+                raise
             finally:
                 run.give_up(call)
         except Suspended:
-            if run.is_inside_step:
+            if run.enclosing_step:
                 raise  # The enclosing step would otherwise wait for itself.
 
         # asyncio would log any other exception in a task that is never awaited.
@@ -83,7 +113,9 @@ class CallScheduler(SettlingScheduler):
         """Returns true when the call's code must start, and false when it is the turn of its outcome."""
         key = call or object()
         while True:
-            turn = self._new_turn(key)
+            turn = self.parked[key] = StepTurn()
+            if self._work is not None:
+                self._work.park(turn)
             self._settle()
             try:
                 return bool(await turn)
@@ -94,7 +126,7 @@ class CallScheduler(SettlingScheduler):
                 if not turn.cancelled():
                     return False
             finally:
-                self._parked.pop(key, None)
+                self.parked.pop(key, None)
 
     def _is_false_timeout(self, call: Call) -> bool:
         """Returns whether a call is being canceled only because the replay has delayed it.
@@ -158,7 +190,7 @@ class CallScheduler(SettlingScheduler):
     def _decide(self) -> None:
         run = self._run
         with run.changed:
-            if not self._parked:
+            if not self.parked:
                 return
             if run.is_over:
                 # The running steps can still commit, so that the next attempt doesn't repeat them.
@@ -166,7 +198,7 @@ class CallScheduler(SettlingScheduler):
                     self._cancel_handler()
                 return
 
-            run.emitted.on_paused(partial(run.scope.has_busy_tasks, counts_timeouts=False))
+            run.emitted.on_paused(partial(run.scope.has_pending_work, counts_timeouts=False))
             first = self._first_ready()
             if first is not None and first.order <= run.position.last_order:
                 self._replay(first)
@@ -177,14 +209,14 @@ class CallScheduler(SettlingScheduler):
                 first is None
                 and run.receipt.is_behind
                 and not run.is_busy
-                and not run.scope.has_busy_tasks(counts_timeouts=False)
+                and not run.scope.has_pending_work(counts_timeouts=False)
             ):
                 run.note_idle()
 
             self._start_calls()
             if first is not None:
                 self._wake(first, starts=False)
-            self._decide_after(run.suspender.consider(run.scope.has_busy_tasks))
+            self._decide_after(run.suspender.consider())
 
     def _first_ready(self) -> Call | None:
         while self._arrived:
@@ -197,17 +229,17 @@ class CallScheduler(SettlingScheduler):
     def _replay(self, call: Call) -> None:
         """Delivers a stored outcome, unless the handler must first do what it did before that outcome in an earlier run."""
         run = self._run
-        patience_s = run.task.link.pending_work_s
         if call.is_abandoned and self._might_give_up(call):
             for _, _, later in self._ready:
                 later.was_held = later.order <= run.position.last_order
             self._decide_after(POLL_INTERVAL_S)
             return
 
-        patience_s = min(patience_s, MISSING_STEP_S, (run.task.stop.limit_at - run.active_at) / 2)
-        is_early = run.position.next_order < call.order and now() < run.active_at + patience_s
-        if is_early and run.scope.has_busy_tasks(counts_timeouts=False):
-            self._decide_after(MISSING_STEP_POLL_S)
+        # A failure could unwind the handler before its other branches have called their stored steps.
+        is_early = run.position.next_order < call.order and run.scope.has_pending_work(counts_timeouts=False)
+        is_early_failure = run.is_behind and call.has_failed and run.scope.known_work(counts_timeouts=False)
+        if (is_early or is_early_failure) and run.can_hold_outcome:
+            self._decide_after(SHORT_POLL_S)
         else:
             self._wake(call, starts=False)
 
@@ -221,7 +253,7 @@ class CallScheduler(SettlingScheduler):
         earliest = call.called_at + run.task.link.pending_work_s
         if now() < earliest:
             return True
-        return now() < earliest + call.recorded_duration_s and (call.winner.type == "run" or run.scope.has_busy_tasks())
+        return now() < earliest + call.recorded_duration_s and (call.winner.type == "run" or run.scope.has_pending_work())
 
     def _start_calls(self) -> None:
         run = self._run
@@ -230,17 +262,49 @@ class CallScheduler(SettlingScheduler):
             return
 
         for call in list(self._unstarted):
-            turn = self._parked.get(call)
+            turn = self.parked.get(call)
             if turn is not None and not turn.done() and not run.is_over and run.advance(call):
                 self._wake(call, starts=True)
             if call not in run.unstarted and call not in run.held:
                 del self._unstarted[call]
 
     def _wake(self, call: Call, *, starts: bool) -> None:
-        turn = self._parked.get(call)
+        turn = self.parked.get(call)
         if turn is not None and not turn.done():
             turn.set_result(starts)
         self._settle()
+
+    def _on_change(self) -> None:
+        if self.parked and not self._iterations_left:
+            self._settle()
+
+    def _settle(self) -> None:
+        """Postpones the next decision until the handler has reacted to the latest change."""
+        if not self._iterations_left:
+            self.loop.call_soon(self._iterate, context=contextvars.Context())
+        self._iterations_left = SETTLE_ITERATIONS
+
+    def _iterate(self) -> None:
+        self._iterations_left -= 1
+        if self._iterations_left and not (self._work is not None and self._work.is_parked):
+            self.loop.call_soon(self._iterate)
+            return
+        self._iterations_left = 0
+        if self._timer is not None:
+            self._timer.cancel()
+        self._decide()
+
+    def _decide_after(self, seconds: float) -> None:
+        self._timer = self.loop.call_later(seconds, self._on_change)
+
+    def _cancel_handler(self) -> None:
+        for turn in self.parked.values():
+            turn.cancel()
+        self.parked.clear()
+        # A `TaskGroup` ignores canceled children, so the handler would continue as if they had finished.
+        if not self._has_canceled and self._run.task.asyncio_task is not None:
+            self._run.task.asyncio_task.cancel()
+        self._has_canceled = True
 
 
 async def _resolved(result: Any) -> Any:

@@ -17,16 +17,16 @@ from .suspender import POLL_INTERVAL_S
 if TYPE_CHECKING:
     from .state import RunState
 
+BLOCKS_LOOP = "it would block the other steps of the event loop; await the method of `task.aio` instead"
+
 
 def call(run: RunState, enter: Enter) -> tuple[Step, Any]:
     if run.is_over:
         run.suspender.resume_for_late_branch()
     step_call = run.open_call(enter)
-    step_call.blocks_event_loop = is_in_event_loop()
     try:
-        if step_call.blocks_event_loop and run.executing and not (step_call.is_ready or step_call.code_steps):
-            cause = "it would block the steps that are running; await the method of `task.aio` instead"
-            run.reject(step_call.steps[0].name, cause)
+        if is_in_event_loop() and run.executing and not (step_call.is_ready or step_call.code_steps):
+            run.reject(step_call.steps[0].name, BLOCKS_LOOP)
         while _wait_for_turn(run, step_call):
             _execute(run, step_call)
         return run.deliver(step_call)
@@ -56,7 +56,8 @@ def _wait_for_turn(run: RunState, opened: Call) -> bool:
             run.note_idle()
 
         while True:
-            is_due = opened.is_ready or (opened in run.unstarted and not opened.is_in_backoff)
+            is_ready = opened.is_ready and not _must_hold_failure(run, opened)
+            is_due = is_ready or (opened in run.unstarted and not opened.is_in_backoff)
             # A blocked event loop could keep the job that has the slot from finishing.
             if is_due and not run.is_over and run.slot.take(can_wait=not is_in_event_loop()):
                 if opened.is_ready:
@@ -71,6 +72,16 @@ def _wait_for_turn(run: RunState, opened: Call) -> bool:
             run.changed.wait(delay)
 
 
+def _must_hold_failure(run: RunState, opened: Call) -> bool:
+    """A failure could unwind the handler before its other branches have called their stored steps."""
+    if not (run.is_behind and opened.has_failed and run.can_hold_outcome) or is_in_event_loop():
+        return False
+    if any(other.order < opened.order or not other.has_failed for other in run.ready):
+        return True
+    # A thread that was just woken still looks as if it were waiting.
+    return run.scope.has_busy_threads and (now() < run.active_at + POLL_INTERVAL_S or bool(run.scope.active_threads))
+
+
 def _expire_steps(run: RunState, opened: Call) -> float:
     """Applies the time limits of the call's steps, and returns the seconds until the next one."""
     for step in opened.steps:
@@ -81,25 +92,13 @@ def _expire_steps(run: RunState, opened: Call) -> float:
 
 def _consider_suspension(run: RunState, opened: Call) -> float:
     if is_in_event_loop():
-        if opened.code_steps and (run.executing or not opened.is_in_backoff):
+        if opened.code_steps and opened not in run.held and (run.executing or not opened.is_in_backoff):
             return POLL_INTERVAL_S
-        return _suspend_blocked_loop(run)
+        if run.can_proceed and not (run.is_over or run.is_busy or opened.is_ready) and run.outbox.fits_suspension:
+            run.reject(opened.steps[0].name, BLOCKS_LOOP)
+        return run.suspender.consider(can_wait=False)
 
-    if any(scheduler.has_calls for scheduler in run.schedulers):
+    if any(scheduler.parked for scheduler in run.schedulers):
         run.suspender.keep_running()  # Only the loop's own thread can inspect the handler's coroutines.
         return POLL_INTERVAL_S
-    return run.suspender.consider(lambda: run.scope.has_busy_threads)
-
-
-def _suspend_blocked_loop(run: RunState) -> float:
-    """A blocking wait keeps the handler's other coroutines, and perhaps other jobs, from running. Nothing is gained by delay."""
-
-    def survey() -> bool:
-        if run.scope.has_busy_tasks():
-            run.warn_of_dropped_work()
-        return False
-
-    if not (run.is_over or run.is_busy) and run.outbox.fits_suspension and run.can_proceed:
-        run.warn_of_dropped_work()  # Those calls belong to coroutines, which cannot continue.
-        run.end(Suspended())
-    return run.suspender.consider(survey, can_linger=False)
+    return run.suspender.consider()

@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
-from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple, Optional, overload
 
+from ...spec import USE_UNDO
 from ..outcomes import _seconds
 from .step import Step, StepOptions
 
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from .rules import RunRules
 
     P = ParamSpec("P")
+    Undo = Optional[Callable[..., Any]]
 
 
 class Branch(NamedTuple):
@@ -25,8 +26,6 @@ class Branch(NamedTuple):
 
     name: str
     enter: Callable[[RunRules], Step]
-    #: Converts the step's result for the handler.
-    convert: Callable[[Any], Any] = lambda result: result
 
 
 class Winner(NamedTuple):
@@ -42,36 +41,43 @@ class Branches:
     def __init__(self, options: StepOptions | None = None) -> None:
         self._options = options or StepOptions()
 
-    def using(
-        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
-    ) -> Branches:
+    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, **unknown: None) -> Branches:
         """See `Task.using`."""
+        for name in unknown:
+            raise TypeError(f"cannot use the option {name}: {USE_UNDO if name == 'compensation' else 'there is no such option'}")
         seconds = None if timeout_s is None else _seconds(timeout_s)
         if seconds is not None and not 0 < seconds < math.inf:
             raise ValueError(f"invalid timeout_s {timeout_s!r}: expected a positive number of seconds")
         if retries is not None and not (isinstance(retries, int) and retries >= 0):
             raise ValueError(f"invalid retries {retries!r}: expected an integer that is not negative")
-        return Branches(StepOptions(seconds, retries, compensation))
+        return Branches(StepOptions(seconds, retries))
 
     def _for_waits(self) -> Branches:
         if self._options.timeout_s is not None or self._options.retries is not None:
             raise TypeError("cannot give a wait its own timeout_s or retries: set them on the child, or race it against a sleep")
         return self
 
-    def step(self, name: str, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Branch:
-        return Branch(name, lambda run: run.enter_run_step(name, function, partial(function, *args, **kwargs), self._options))
+    @overload
+    def step(self, name: str, function: Callable[..., Any], /, *args: Any, undo: Undo, **kwargs: Any) -> Branch: ...
 
-    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> Branch:
-        return Branch(name, lambda run: run.with_options(run.children(name, jobs), self._options))
+    @overload
+    def step(self, name: str, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Branch: ...
 
-    def call(self, name: str, job: ChildJob[Any] | Mapping[str, Any]) -> Branch:
-        return self.all(name, [job])._replace(convert=lambda results: results[0])
+    def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Branch:
+        return Branch(name, lambda run: run.run_step(name, function, args, kwargs, self._options))
+
+    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]], *, undo: Undo = None) -> Branch:
+        children = list(jobs)
+        return Branch(name, lambda run: run.children(name, children, undo, is_single=False))
+
+    def call(self, name: str, job: ChildJob[Any] | Mapping[str, Any], *, undo: Undo = None) -> Branch:
+        return Branch(name, lambda run: run.children(name, [job], undo, is_single=True))
 
     def sleep(self, name: str, duration: float | timedelta) -> Branch:
-        return Branch(name, lambda run: run.with_options(run.sleep(name, duration), self._options))
+        return Branch(name, lambda run: run.sleep(name, duration))
 
     def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Branch:
-        return Branch(name, lambda run: run.with_options(run.signal(name, signal, timeout), self._options))
+        return Branch(name, lambda run: run.signal(name, signal, timeout))
 
 
 def enter_race(run: RunRules, branches: Mapping[Any, Branch]) -> list[Step]:
@@ -81,4 +87,4 @@ def enter_race(run: RunRules, branches: Mapping[Any, Branch]) -> list[Step]:
 
 
 def winner_of(branches: Mapping[Any, Branch], step: Step, result: Any) -> Winner:
-    return next(Winner(key, branch.convert(result)) for key, branch in branches.items() if branch.name == step.name)
+    return next(Winner(key, result) for key, branch in branches.items() if branch.name == step.name)

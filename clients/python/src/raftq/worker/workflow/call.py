@@ -22,8 +22,6 @@ class Call:
         self.is_queued = False
         #: Whether the call's stored outcome has had to wait for the handler to give up an earlier step again.
         self.was_held = False
-        #: Whether the caller blocks an event loop, so that the steps of other coroutines cannot end first.
-        self.blocks_event_loop = False
         #: The steps whose code the caller must start now.
         self.starting: list[Step] = []
 
@@ -39,6 +37,10 @@ class Call:
     @property
     def is_ready(self) -> bool:
         return self.order < math.inf
+
+    @property
+    def has_failed(self) -> bool:
+        return self.is_ready and self.winner.status != "success"
 
     @property
     def is_abandoned(self) -> bool:

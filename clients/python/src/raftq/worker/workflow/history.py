@@ -6,7 +6,7 @@ import json
 import math
 import threading
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ..._wire.request import Fields
@@ -21,7 +21,10 @@ class StoredStep(NamedTuple):
     #: Infinite while the step has no outcome.
     order: float
     type: str
-    is_cancellation: bool
+    status: str
+    is_optional: bool
+    undo: str | None
+    position: int
     #: The step's record as JSON, so that a handler that changes a result doesn't change the next replay.
     encoded: str
 
@@ -32,24 +35,12 @@ class History:
     def __init__(self) -> None:
         self.version: str | None = None
         self.size = 0
-        #: The waits that an uncommitted call withdraws. A read that began earlier must not restore them.
-        self.withdrawn: set[str] = set()
-        self._steps: dict[str, StoredStep] = {}
-
-    def __len__(self) -> int:
-        return len(self._steps)
-
-    def orders(self) -> Iterable[tuple[float, str]]:
-        return ((step.order, name) for name, step in self._steps.items())
-
-    def outcomes(self) -> list[tuple[str, StoredStep]]:
-        """Returns the steps that have an outcome, in the order of their commits."""
-        return sorted((item for item in self._steps.items() if item[1].order < math.inf), key=lambda item: item[1].order)
+        self.steps: dict[str, StoredStep] = {}
 
     def record(self, name: str) -> Fields | None:
-        """Returns a copy of a step's record, with its children in `jobs`."""
-        step = self._steps.get(name)
-        record: Fields | None = None if step is None else json.loads(step.encoded)
+        """Returns a copy of a step's record, with its children in `jobs`. A step that has only declared its undo has none."""
+        step = self.steps.get(name)
+        record: Fields | None = None if step is None or step.status == "started" else json.loads(step.encoded)
         return record
 
     def apply(self, pages: Sequence[Fields], since: str | None, own_results: Mapping[str, Any] | None = None) -> list[Fields]:
@@ -58,39 +49,36 @@ class History:
         `own_results` contains the results that the response to a `record` call omits.
         """
         if pages[0].get("reset"):
-            self._steps.clear()
+            self.steps.clear()
             self.size = 0
 
         # Another read has overtaken this one, so some of these records can be outdated.
         is_overtaken = since != self.version
         changed = []
         for name, record in records_of(pages).items():
-            stored = self._steps.get(name)
+            stored = self.steps.get(name)
             order = record.get("order", math.inf)
-            if stored is not None and is_overtaken and not _is_later(order, stored.order):
+            known = None if stored is None or stored.status == "started" else stored.order
+            if is_overtaken and known is not None and not (order < math.inf and (known == math.inf or order > known)):
                 continue
 
             self._remove(name)
-            if record["status"] in FORGOTTEN or name in self.withdrawn:
+            if record["status"] in FORGOTTEN:
                 continue
             if own_results and name in own_results and record["status"] == "success":
                 record["result"] = own_results[name]
 
-            is_cancellation = record["status"] == "error" and record.get("reason") == "canceled"
-            self._steps[name] = StoredStep(order, record.get("type", "run"), is_cancellation, json.dumps(record))
-            self.size += len(self._steps[name].encoded) + STEP_OVERHEAD_BYTES
-            if stored is None or stored.order != order:
+            details = (record["status"], record.get("optional", False), record.get("undo"), record.get("position", 0))
+            self.steps[name] = StoredStep(order, record.get("type", "run"), *details, json.dumps(record))
+            self.size += len(self.steps[name].encoded) + STEP_OVERHEAD_BYTES
+            if record["status"] != "started" and known != order:
                 changed.append(record)
 
         self.version = pages[-1].get("version")
         return changed
 
-    def withdraw(self, name: str) -> None:
-        self.withdrawn.add(name)
-        self._remove(name)
-
     def _remove(self, name: str) -> None:
-        step = self._steps.pop(name, None)
+        step = self.steps.pop(name, None)
         if step is not None:
             self.size -= len(step.encoded) + STEP_OVERHEAD_BYTES
 
@@ -109,7 +97,7 @@ class HistoryCache:
             return self._remove(job_id)
 
     def put(self, job_id: int, history: History) -> None:
-        if history.version is None or history.withdrawn or history.size > self._size_max:
+        if history.version is None or history.size > self._size_max:
             return
         with self._lock:
             self._remove(job_id)
@@ -128,31 +116,32 @@ class HistoryCache:
 class ReplayPosition:
     """How far the handler has come through the steps that were stored when its run began."""
 
-    def __init__(self, orders: Iterable[tuple[float, str]] = (), received: float = math.inf) -> None:
-        """`received` is the first order that no earlier run is known to have received."""
-        self._received = received
-        listed = sorted(orders)
-        self._outcomes = deque(entry for entry in listed if entry[0] < math.inf)
-        self._unreached_waits = {name for order, name in listed if order == math.inf}
+    def __init__(self, history: History, replay: Fields) -> None:
+        #: The first order that no earlier run is known to have received.
+        self._received: float = replay.get("received", math.inf)
+        stored = history.steps.items()
+        self._outcomes = deque(sorted((step.order, name) for name, step in stored if step.order < math.inf))
         self._given_up: set[str] = set()
         self.last_order = self._outcomes[-1][0] if self._outcomes else -math.inf
         #: Whether the handler has called a step that is not stored, or received an outcome for the first time.
         self.is_ahead = False
 
+        #: The steps that have started, but that the history doesn't list.
+        self.started = [name for name in replay.get("started", ()) if name not in history.steps]
+        owed = (name for name, step in stored if replay.get("undoing") and step.undo in ("pending", "unknown"))
+        #: The uncalled steps that keep the replay behind.
+        self.missing = dict.fromkeys([*(name for name, step in stored if not step.is_optional), *self.started, *owed])
+        #: The uncalled steps that show that an earlier run has come further than the handler.
+        self.passed = {*self.started, *(name for name, step in stored if step.status != "abandoned" and not is_undo(name))}
+
     @property
     def is_replaying(self) -> bool:
-        return not self.is_ahead and bool(self._outcomes or self._unreached_waits)
+        return not self.is_ahead and bool(self._outcomes or self.passed)
 
     @property
     def next_order(self) -> float:
         """The order of the earliest stored outcome that the handler has neither received nor passed."""
         return self._outcomes[0][0] if self._outcomes else math.inf
-
-    def reach(self, name: str) -> bool:
-        """Returns whether an earlier run was already waiting at this step."""
-        was_waiting = name in self._unreached_waits
-        self._unreached_waits.discard(name)
-        return was_waiting
 
     def receive(self, order: float) -> None:
         """Moves past an outcome, and past any earlier outcome that the handler has not requested."""
@@ -173,5 +162,5 @@ def records_of(pages: Sequence[Fields]) -> dict[str, Fields]:
     return records
 
 
-def _is_later(order: float, known: float) -> bool:
-    return order < math.inf and (known == math.inf or order > known)
+def is_undo(name: str) -> bool:
+    return name.startswith("undo(") and name.endswith(")")

@@ -11,8 +11,10 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast, overload
 
 from ... import _endpoints as endpoints
 from ..._results import JobResult
+from ..._running_job import submission_check
 from ..._transport.clock import now
 from ...errors import NotFound, StepFailed
+from ...spec import USE_UNDO
 from ..error_text import members_of
 from .branches import Branch, Branches, Winner, enter_race, winner_of
 from .pending_work import HandlerScope, current_scope, is_in_event_loop
@@ -21,14 +23,17 @@ from .worker_link import WorkerLink
 if TYPE_CHECKING:
     import asyncio
 
-    from typing_extensions import ParamSpec
+    import typing_extensions
 
     from .._client import WorkerClient
     from ..task import Task
+    from .branches import Undo
     from .child_job import ChildJob
-    from .rules import RunRules
+    from .state import RunState
+    from .undo import Await
 
-    P = ParamSpec("P")
+    P = typing_extensions.ParamSpec("P")
+    Result = typing_extensions.TypeVar("Result", default=Any)
 
 T = TypeVar("T")
 
@@ -50,51 +55,71 @@ class Continued(Suspended):
         self.spec = spec
 
 
+class Undone(Suspended):
+    """Ends an undo run in which no undo is left."""
+
+
 def has_step_failure(error: BaseException) -> bool:
     """Returns whether `error` is a `StepFailed`, or the exception group of a `TaskGroup` with such an error."""
     return any(isinstance(member, StepFailed) for member in members_of(error))
 
 
-class _Waits:
+def is_step_failure(error: BaseException | None, depth: int = 100) -> bool:
+    """Returns whether `error` only passes on the failures of steps. `depth` ends a cycle of causes."""
+    if not isinstance(error, Exception) or depth == 0:
+        return False
+    return all(isinstance(member, StepFailed) or is_step_failure(member.__cause__, depth - 1) for member in members_of(error))
+
+
+class _Steps:
     """The source of the steps that `task` and `task.using` have in common."""
 
     __slots__ = ()
+    _branches = _BRANCHES
 
     if TYPE_CHECKING:
 
         @property
-        def _run(self) -> RunRules: ...
+        def _run(self) -> RunState: ...
 
     @property
     def _waits(self) -> Branches:
-        return _BRANCHES
+        return self._branches._for_waits()  # noqa: SLF001
 
 
-class _BlockingWaits(_Waits):
+class _BlockingSteps(_Steps):
     __slots__ = ()
 
     @overload
-    def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
+    def step(self, name: str, function: Callable[..., T], /, *args: Any, undo: Undo, **kwargs: Any) -> T: ...
 
     @overload
-    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
+    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
 
-    def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
+    def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Calls `function` and stores its result as JSON under `name`. Later runs of the job return that result without the call.
+
+        After a cancellation or an uncaught step failure, `undo` is called with the same arguments, and with `result` if it has
+        that parameter. With a time limit, `function` runs in a separate thread.
+        """
+        return _call(self._run, self._branches.step(name, function, *args, **kwargs))
+
+    @overload
+    def all(self, name: str, jobs: Iterable[ChildJob[T]], *, undo: Undo = None) -> list[T]: ...
+
+    @overload
+    def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]], *, undo: Undo = None) -> list[Any]: ...
+
+    def all(self, name: str, jobs: Iterable[Any], *, undo: Undo = None) -> Any:
         """Submits child jobs once, suspends the job until they have ended, and returns their results in order.
 
         A child is a call such as `resize.with_args(path)`, or any job spec.
         """
-        return cast("list[Any]", _call(self._run, self._waits.all(name, jobs)))
+        return _call(self._run, self._waits.all(name, jobs, undo=undo))
 
-    @overload
-    def call(self, name: str, job: ChildJob[T]) -> T: ...
-
-    @overload
-    def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
-
-    def call(self, name: str, job: Any) -> Any:
+    def call(self, name: str, job: ChildJob[Result] | Mapping[str, Any], *, undo: Undo = None) -> Result:
         """Like `all`, for one child."""
-        return self.all(name, [job])[0]
+        return cast("Result", _call(self._run, self._waits.call(name, job, undo=undo)))
 
     def sleep(self, name: str, duration: float | timedelta) -> None:
         """Suspends the job for a number of seconds or a `timedelta`."""
@@ -105,26 +130,36 @@ class _BlockingWaits(_Waits):
         return _call(self._run, self._waits.wait_for(name, timeout=timeout, signal=signal))
 
 
-class _AsyncWaits(_Waits):
+class _AsyncSteps(_Steps):
     @overload
-    async def all(self, name: str, jobs: Iterable[ChildJob[T]]) -> list[T]: ...
+    async def step(self, name: str, function: Callable[..., Awaitable[T]], /, *args: Any, undo: Undo, **kwargs: Any) -> T: ...
 
     @overload
-    async def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> list[Any]: ...
+    async def step(self, name: str, function: Callable[..., T], /, *args: Any, undo: Undo, **kwargs: Any) -> T: ...
 
-    async def all(self, name: str, jobs: Iterable[Any]) -> list[Any]:
+    @overload
+    async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+
+    @overload
+    async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
+
+    async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Like `Task.step`, but awaits the function's result if that is awaitable."""
+        return await _call_async(self._run, self._branches.step(name, function, *args, **kwargs))
+
+    @overload
+    async def all(self, name: str, jobs: Iterable[ChildJob[T]], *, undo: Undo = None) -> list[T]: ...
+
+    @overload
+    async def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]], *, undo: Undo = None) -> list[Any]: ...
+
+    async def all(self, name: str, jobs: Iterable[Any], *, undo: Undo = None) -> Any:
         """See `Task.all`."""
-        return cast("list[Any]", await _call_async(self._run, self._waits.all(name, jobs)))
+        return await _call_async(self._run, self._waits.all(name, jobs, undo=undo))
 
-    @overload
-    async def call(self, name: str, job: ChildJob[T]) -> T: ...
-
-    @overload
-    async def call(self, name: str, job: Mapping[str, Any]) -> Any: ...
-
-    async def call(self, name: str, job: Any) -> Any:
+    async def call(self, name: str, job: ChildJob[Result] | Mapping[str, Any], *, undo: Undo = None) -> Result:
         """See `Task.call`."""
-        return (await self.all(name, [job]))[0]
+        return cast("Result", await _call_async(self._run, self._waits.call(name, job, undo=undo)))
 
     async def sleep(self, name: str, duration: float | timedelta) -> None:
         """See `Task.sleep`."""
@@ -135,36 +170,35 @@ class _AsyncWaits(_Waits):
         return await _call_async(self._run, self._waits.wait_for(name, timeout=timeout, signal=signal))
 
 
-class WorkflowMethods(_BlockingWaits):
+class WorkflowMethods(_BlockingSteps):
     """The part of `Task` that makes a job a workflow. A failed step raises `StepFailed`."""
 
-    __slots__ = ("_client", "_workflow", "asyncio_task", "compensate_on_cancel", "link", "scope")
+    __slots__ = ("_client", "_workflow", "asyncio_task", "has_submitted", "link", "scope")
 
     def __init__(self, client: WorkerClient | None) -> None:
         self._client = client
-        self._workflow: RunRules | None = None
+        self._workflow: RunState | None = None
         #: The asyncio task that is running the handler, which is canceled when a step ends the run.
         self.asyncio_task: asyncio.Task[Any] | None = None
-        #: Whether a cancellation of the job leads to a final run, in which the unfinished step fails. Set it before any step.
-        self.compensate_on_cancel = False
+        #: Whether the handler has submitted a job or sent a signal outside its steps.
+        self.has_submitted = False
         self.link = _NO_WORKER
         self.scope: HandlerScope | None = None
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """Calls `function` and stores its result under `name`. Later runs of the job return that result without the call.
+    def _reject_compensation(self, _: object) -> None:
+        raise AttributeError(f"cannot use compensate_on_cancel: {USE_UNDO}")
 
-        The result passes through JSON, like the result of a registered function.
-        """
-        return cast("T", _call(self._run, _BRANCHES.step(name, function, *args, **kwargs)))
+    compensate_on_cancel = property(fset=_reject_compensation)
 
-    def using(
-        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
-    ) -> LimitedSteps:
-        """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`.
+    def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, **unknown: None) -> LimitedSteps:
+        """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`."""
+        return LimitedSteps(self, _BRANCHES.using(timeout_s=timeout_s, retries=retries, **unknown))
 
-        `compensation` marks a step of any type that undoes earlier work, which only a forced cancellation can interrupt or skip.
-        """
-        return LimitedSteps(self, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
+    def changed(self, name: str) -> bool:
+        """Returns false if the workflow had passed this point before the code had this call. The answer never changes."""
+        if marker := self._run.decide_change(name):
+            _call(self._run, _BRANCHES.step(marker, bool, 1))
+        return self._run.changes[name]
 
     def race(self, branches: Mapping[Any, Branch]) -> Winner:
         """Returns the key and the result of the branch that has the first outcome, and abandons the other branches.
@@ -206,7 +240,7 @@ class WorkflowMethods(_BlockingWaits):
         if self._run.needs_pages:
             return True
         self._run.load()
-        return self._run.position.is_replaying
+        return self._run.origin_step is None if self._run.is_undoing else self._run.position.is_replaying
 
     def join_steps(self, seconds: float) -> bool:
         """Waits for the threads of steps that have timed out or were abandoned. Returns whether all of them have exited."""
@@ -220,12 +254,13 @@ class WorkflowMethods(_BlockingWaits):
         """Marks the start of the handler. The asyncio tasks and timers that start from here on belong to it."""
         self.scope = HandlerScope(cast("Task", self).title)
         current_scope.set(self.scope)
+        submission_check.set(self._check_submission)
         if is_in_event_loop():
             self.scope.observe_loop()
 
     def load_steps(self) -> None:
         """Reads the history before the handler starts, so that the read doesn't count toward the handler's own timeouts."""
-        if cast("Task", self).job.get("steps") is not None and self._client is not None:
+        if self._has_steps:
             with suppress(Suspended):
                 self._run.load()
 
@@ -243,14 +278,33 @@ class WorkflowMethods(_BlockingWaits):
             self._run.decides_outcome = isinstance(ending, Suspended)
             raise ending
 
-    def close_steps(self) -> None:
+    def review_steps(self, error: BaseException | None, wait: Await | None = None) -> None:
+        """Marks the end of the handler, which can set `ending` and run the undos. `wait` awaits an asynchronous undo."""
+        if self._has_steps and not cast("Task", self).ended:
+            self.load_steps()
+            self._run.review(error, wait)
+
+    async def close_steps(self, error: BaseException | None) -> None:
         """Marks the end of an asynchronous handler, whose other asyncio tasks may still await steps."""
         self.asyncio_task = None
-        if self._workflow is not None:
-            self._workflow.close()
+        if self._workflow is not None and self._workflow.close(error):
+            from .awaiting import join_steps  # noqa: PLC0415  That module imports asyncio, which is slow.
+
+            await join_steps(self._workflow)
+
+    def _check_submission(self) -> None:
+        if cast("Task", self).ended or (self._workflow is not None and self._workflow.origin_step is not None):
+            return
+        if self._has_steps:
+            self._run.check_submission()
+        self.has_submitted = True
 
     @property
-    def _run(self) -> RunRules:
+    def _has_steps(self) -> bool:
+        return self._workflow is not None or (cast("Task", self).job.get("steps") is not None and self._client is not None)
+
+    @property
+    def _run(self) -> RunState:
         if self._workflow is None:
             if self._client is None:
                 raise RuntimeError("cannot use steps in this task: it doesn't belong to a worker")
@@ -260,46 +314,38 @@ class WorkflowMethods(_BlockingWaits):
         return self._workflow
 
 
-class _WithOptions(_Waits):
+class _WithOptions(_Steps):
     def __init__(self, task: WorkflowMethods, branches: Branches) -> None:
         self._task = task
         self._branches = branches
 
     @property
-    def _run(self) -> RunRules:
+    def _run(self) -> RunState:
         return self._task._run  # noqa: SLF001
 
-    @property
-    def _waits(self) -> Branches:
-        return self._branches._for_waits()  # noqa: SLF001
 
-
-class LimitedSteps(_WithOptions, _BlockingWaits):
+class LimitedSteps(_WithOptions, _BlockingSteps):
     """The result of `Task.using`."""
 
-    def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T:
-        """See `Task.step`. With a time limit, `function` runs in a separate thread."""
-        return cast("T", _call(self._run, self._branches.step(name, function, *args, **kwargs)))
+
+class AsyncLimitedSteps(_WithOptions, _AsyncSteps):
+    """The result of `task.aio.using`."""
 
 
-class AsyncWorkflowMethods(_WithOptions, _AsyncWaits):
+class AsyncWorkflowMethods(AsyncLimitedSteps):
     """The workflow methods of `Task` as coroutines. A suspension cancels the handler."""
 
-    @overload
-    async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
-
-    @overload
-    async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
-
-    async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """Like `Task.step`, but awaits the function's result if that is awaitable."""
-        return await _call_async(self._run, _BRANCHES.step(name, function, *args, **kwargs))
-
     def using(
-        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, compensation: bool = False
+        self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, **unknown: None
     ) -> AsyncLimitedSteps:
         """See `Task.using`."""
-        return AsyncLimitedSteps(self._task, _BRANCHES.using(timeout_s=timeout_s, retries=retries, compensation=compensation))
+        return AsyncLimitedSteps(self._task, _BRANCHES.using(timeout_s=timeout_s, retries=retries, **unknown))
+
+    async def changed(self, name: str) -> bool:
+        """See `Task.changed`."""
+        if marker := self._run.decide_change(name):
+            await self.step(marker, bool, 1)
+        return self._run.changes[name]
 
     async def race(self, branches: Mapping[Any, Branch]) -> Winner:
         """See `Task.race`."""
@@ -312,29 +358,15 @@ class AsyncWorkflowMethods(_WithOptions, _AsyncWaits):
         return await asyncio.to_thread(self._task.inputs)
 
 
-class AsyncLimitedSteps(_WithOptions, _AsyncWaits):
-    """The result of `task.aio.using`."""
-
-    @overload
-    async def step(self, name: str, function: Callable[P, Awaitable[T]], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
-
-    @overload
-    async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
-
-    async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
-        """See `task.aio.step`. With a time limit, a function that is not `async def` runs in a separate thread."""
-        return await _call_async(self._run, self._branches.step(name, function, *args, **kwargs))
-
-
-def _call(run: RunRules, branch: Branch) -> Any:
+def _call(run: RunState, branch: Branch) -> Any:
     return run.call(lambda: [branch.enter(run)])[1]
 
 
-async def _call_async(run: RunRules, branch: Branch) -> Any:
+async def _call_async(run: RunState, branch: Branch) -> Any:
     return (await run.call_async(lambda: [branch.enter(run)]))[1]
 
 
-def _new_run(task: Task, client: WorkerClient) -> RunRules:
+def _new_run(task: Task, client: WorkerClient) -> RunState:
     from .state import RunState  # noqa: PLC0415  That module imports the task's module.
 
     return RunState(task, client)

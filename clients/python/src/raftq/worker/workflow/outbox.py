@@ -5,15 +5,15 @@ from __future__ import annotations
 import logging
 import math
 import threading
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
 from ..._wire.request import Fields
 from ...errors import ApiError
 from ..task import Interrupted
+from .divergence import Diverged
 from .methods import Suspended
 from .rejection import outcome_of_rejection
 from .step import Step, count_for_call, encode_call
@@ -45,6 +45,9 @@ class Outbox:
 
         self._running: dict[Step, float] = {}
         self._announced: set[Step] = set()
+
+        #: The steps of earlier runs that the handler has called with an undo that the cluster doesn't know of.
+        self.late_undos: list[str] = []
 
         self._has_committed = False
         self._is_closed = False
@@ -102,15 +105,19 @@ class Outbox:
             if step not in self._running:
                 self._running[step] = now() + (0 if self._needs_announcement(step) else ANNOUNCE_AFTER_S)
                 self._wake()
-        return all(step in self._announced or not self._needs_announcement(step) for step in steps)
+        is_announced = all(step in self._announced or not self._needs_announcement(step) for step in steps)
+        return is_announced and not any(step.must_declare_undo for step in steps)
 
     def suspension(self) -> str:
         self.has_suspension = True
+        if isinstance(ending := self._run.ending, Diverged):
+            self._run.emitted.discard()
+            return encode_call("suspend", [], {"diverged": ending.fields, "receipt": self._run.receipt.suspension_fields()})
+
         # A canceled job must not submit children.
         steps = [*self._abandonments, *(() if self._run.task.is_recalled else self._waits)]
         del steps[count_for_call(steps) :]
-        receipt = partial(self._run.receipt.suspension_fields, resume_after_ms=self._run.resume_after_ms)
-        fields = self._common_fields(steps, receipt)
+        fields = self._common_fields(steps, self._run.receipt.suspension_fields)
         return encode_call("suspend", steps, {**fields, "resume": True} if self._run.resumes else fields)
 
     def close(self) -> None:
@@ -119,10 +126,8 @@ class Outbox:
 
     def _needs_announcement(self, step: Step) -> bool:
         """Returns whether the cluster must know of a step before a crash could end the step."""
-        task = self._run.task
-        is_known_workflow = self._has_committed or len(self._run.history) > 0
-        may_end_job = bool(task.job.get("last_attempt")) or task.compensate_on_cancel
-        return _has_own_rules(step) or (may_end_job and not is_known_workflow)
+        is_known_workflow = self._has_committed or bool(self._run.history.steps)
+        return step.options.retries is not None or (bool(self._run.task.job.get("last_attempt")) and not is_known_workflow)
 
     def _wake(self) -> None:
         if self._thread is None:
@@ -158,38 +163,32 @@ class Outbox:
             for step in steps:
                 self._running.pop(step, None)
             self._is_sending = True
-            return steps, self._listed, self._common_fields(steps, self._record_receipt)
+            starting = () if self._run.is_over else self._running
+            return steps, self._listed, self._common_fields(steps, self._run.receipt.fields, starting)
 
     @property
     def _listed(self) -> list[Step]:
         """The running steps that fit into a call."""
-        return sorted(self._running, key=lambda step: not _has_own_rules(step))[:RUNNING_MAX]
+        return sorted(self._running, key=lambda step: step.options.retries is None)[:RUNNING_MAX]
 
     @property
     def _announcement_due_at(self) -> float:
         if self._run.is_over:
             return math.inf
+        if any(step.must_declare_undo for step in self._running):
+            return 0
         return min((self._running[step] for step in self._listed if step not in self._announced), default=math.inf)
 
-    def _record_receipt(self, **more: object) -> Fields:
-        return self._run.receipt.fields(compensating=any(step.options.compensation for step in self._running), **more)
-
-    def _common_fields(self, steps: Sequence[Step], receipt: Callable[..., Fields]) -> Fields:
+    def _common_fields(self, steps: Sequence[Step], receipt: Callable[[], Fields], starting: Iterable[Step] = ()) -> Fields:
         run = self._run
         run.reached.update(step.name for step in steps if step.outcome)
         fields: Fields = {"reached": len(run.reached)}
         if run.history.version is not None:
             fields["since"] = run.history.version
-        if run.task.compensate_on_cancel:
-            fields["compensate_on_cancel"] = True
-
-        withdrawn = run.receipt.withdraw_for(steps)
-        for name in withdrawn:
-            run.history.withdraw(name)
-            run.position.give_up(name)
-        compensations = [step.name for step in steps if step.type != "run" and step.options.compensation]
-        fields["receipt"] = receipt(withdrawn=withdrawn, compensations=compensations)
-        return fields
+        if undos := [*self.late_undos, *(step.name for step in (*steps, *starting) if step.must_declare_undo)]:
+            fields["undos"] = list(dict.fromkeys(undos))
+            self.late_undos = []
+        return {**fields, "receipt": receipt()}
 
     def _send(self, steps: list[Step], running: list[Step], fields: Fields) -> None:
         run = self._run
@@ -209,17 +208,14 @@ class Outbox:
         with run.changed:
             run.apply(pages, since, own_results)
             run.receipt.on_committed(fields.get("receipt", {}))
-            if not run.is_over:
-                run.history.withdrawn.clear()
+            declared = set(fields.get("undos", ()))
+            for step in self._running:
+                step.must_declare_undo &= step.name not in declared
 
             self._has_committed = True
             self._announced = set(running)
             self._uncommitted_abandonments -= sum("abandoned" in step.outcome for step in steps)
             self._is_sending = False
-
-
-def _has_own_rules(step: Step) -> bool:
-    return step.options.retries is not None or step.options.compensation
 
 
 def _announcement_of(step: Step) -> Fields:

@@ -1,7 +1,7 @@
 """Tells whether a handler that needs a wait might still be doing something else.
 
 No runtime publishes that fact, so a handler counts as idle only if the client's own records account for all of its threads and
-asyncio tasks. Any doubt delays the suspension for a bounded time, and never changes the job's outcome.
+asyncio tasks. A doubt delays the suspension for a bounded time. Work that is known to be the handler's delays it until its end.
 """
 
 from __future__ import annotations
@@ -11,8 +11,11 @@ import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from types import FrameType
 from typing import TYPE_CHECKING
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, WeakSet
+
+from ..._running_job import has_own_process
 
 if TYPE_CHECKING:
     from .async_work import AsyncWork
@@ -26,6 +29,10 @@ current_step: ContextVar[tuple[RunRules, Step] | None] = ContextVar("step", defa
 
 #: The functions for which each thread has called steps. The threads of a shared pool are older than most of their handlers.
 _served_functions: WeakKeyDictionary[threading.Thread, set[str]] = WeakKeyDictionary()
+#: The threads that are inside a call of any handler.
+_calling_threads: set[threading.Thread] = set()
+#: The functions for which a thread has called a step after the suspension. Their threads are no longer doubted.
+_late_functions: set[str] = set()
 
 
 class HandlerScope:
@@ -37,6 +44,7 @@ class HandlerScope:
         #: The threads that the handler's own code cannot have started.
         self._unrelated_threads = threading.enumerate()
         self._calling_threads: set[threading.Thread] = set()
+        self._own_threads = WeakSet([self._thread])
         self.async_work: AsyncWork | None = None
 
     @property
@@ -59,11 +67,13 @@ class HandlerScope:
             _served_functions.setdefault(thread, set()).add(self._function)
         is_alone = thread is self._thread and not self._branch_threads()
 
-        self._calling_threads.add(thread)
+        for threads in (self._calling_threads, self._own_threads, _calling_threads):
+            threads.add(thread)
         try:
             yield
         finally:
             self._calling_threads.discard(thread)
+            _calling_threads.discard(thread)
             if is_alone:
                 # No code outside steps has run, so new threads belong to the step, for example to a connection pool.
                 self._unrelated_threads = threading.enumerate()
@@ -78,14 +88,43 @@ class HandlerScope:
         """Whether one of those threads is outside a call."""
         return not self._calling_threads.issuperset(self.threads)
 
-    def has_busy_tasks(self, *, counts_timeouts: bool = True) -> bool:
-        """Like `has_busy_threads`, for the running event loop. Nothing is known about a loop that the handler has created."""
+    def has_pending_work(self, *, counts_timeouts: bool = True) -> bool:
+        """Nothing is known about an event loop that the handler has created."""
+        if not is_in_event_loop():
+            return self.has_busy_threads
         return self.async_work is None or self.async_work.is_pending(counts_timeouts=counts_timeouts)
+
+    def trust_threads(self) -> None:
+        _late_functions.add(self._function)
+
+    @property
+    def active_threads(self) -> list[threading.Thread]:
+        """The busy threads, without those that only wait for other threads."""
+        frames = sys._current_frames()  # noqa: SLF001  This function is documented.
+        return [thread for thread in self.threads if thread not in _calling_threads and _is_active(frames.get(thread.ident or 0))]
+
+    def known_work(self, *, counts_timeouts: bool = True) -> str | None:
+        """Describes pending work that certainly belongs to the handler."""
+        if self.async_work is None and not is_in_event_loop():
+            for thread in self.active_threads:
+                if thread in self._own_threads or self._function in _late_functions or (has_own_process() and not thread.daemon):
+                    return f"the thread {thread.name!r}"
+        # A task can be waiting for a thread that is inside a call.
+        elif self.async_work is not None and is_in_event_loop() and self._calling_threads <= {threading.current_thread()}:
+            return self.async_work.known_work(counts_timeouts=counts_timeouts)
+        return None
 
     def _branch_threads(self) -> list[threading.Thread]:
         candidates = application_threads()
         unrelated = set(self._unrelated_threads)
         return [thread for thread in candidates if thread not in unrelated or self._function in _served_functions.get(thread, ())]
+
+
+def _is_active(frame: FrameType | None) -> bool:
+    if frame is None:
+        return False
+    is_waiting = frame.f_globals.get("__name__") in ("threading", "concurrent.futures.thread")
+    return not is_waiting or frame.f_locals.get("timeout") not in (None, -1)
 
 
 def application_threads() -> list[threading.Thread]:

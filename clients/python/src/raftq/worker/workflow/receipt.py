@@ -1,17 +1,14 @@
 """What the handler has received in this run, and which of its steps are waiting for a retry.
 
-The cluster decides from these facts where the next replay ends, which signals are still unread, and whether a cancellation has
-arrived. Callers hold the run's lock.
+The cluster decides from these facts where the next replay ends, and which signals are still unread. Callers hold the run's lock.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
 
 from ..._wire.request import Fields
 from ._emitted import EmittedValues
-from .history import History
 from .step import Step
 
 
@@ -32,11 +29,6 @@ class Receipt:
         #: The waits whose signals the handler has received, until a call that lists them has committed.
 
         self._read: set[str] = set()
-        #: The signal names of the stored waits that are open or unread, and that the handler has not called.
-        self._uncalled: dict[str, str] = {}
-        #: The waits that give their signals back if the attempt fails.
-        self._returned: list[str] = []
-        self._is_canceled = False
         #: The called steps that are waiting for their backoff, and the steps whose errors fail this attempt.
 
         self._in_backoff: set[str] = set()
@@ -46,23 +38,9 @@ class Receipt:
         self._had_pending_work = False
 
     @property
-    def delayed_steps(self) -> list[str]:
-        """The steps whose backoff had not ended at the grant."""
-        return [name for name, backoff in self._backoffs.items() if backoff.get("wait_ms")]
-
-    @property
     def is_behind(self) -> bool:
         """Whether the handler may still be reacting to an outcome."""
         return self._received < self._delivered
-
-    def on_loaded(self, history: History) -> None:
-        for order, name in history.orders():
-            record = history.record(name) if order == math.inf or name in self._unread else None
-            if record is not None and record["type"] == "signal":
-                self._uncalled[name] = record.get("signal", name)
-
-    def on_called(self, name: str) -> None:
-        self._uncalled.pop(name, None)
 
     def schedule(self, step: Step) -> None:
         """Gives a step that has failed before its count of failures, and the end of its backoff."""
@@ -79,7 +57,6 @@ class Receipt:
 
     def on_delivered(self, step: Step) -> None:
         self._delivered = max(self._delivered, int(step.order) + 1)
-        self._is_canceled |= step.is_canceled
         if step.order >= 0:
             self._emitted.on_delivered(int(step.order))
 
@@ -98,36 +75,18 @@ class Receipt:
         self._cut_short.update(other.name for other in called if other.status not in ("waiting", "abandoned"))
         self._had_pending_work |= has_pending_work
 
-    def withdraw_for(self, steps: Iterable[Step]) -> list[str]:
-        """Returns the waits that would take the signals of these new waits, although no code awaits them."""
-        signals = {step.signal for step in steps}
-        withdrawn = [name for name, signal in self._uncalled.items() if signal in signals]
-        for name in withdrawn:
-            del self._uncalled[name]
-        return withdrawn
-
-    def return_signals_after(self, skipped: list[Fields], history: History) -> None:
-        """Selects the waits that have taken the place of these, unless a later step may have acted on their signals."""
-        signals = {wait["signal"] for wait in skipped}
-        for name, step in reversed(history.outcomes()):
-            if step.type in ("run", "children") or name == skipped[-1]["name"]:
-                return
-            if (history.record(name) or {}).get("signal") in signals:
-                self._returned.append(name)
-
     def on_committed(self, receipt: Fields) -> None:
         self._read.difference_update(receipt.get("read", ()))
 
     def fields(self, **more: object) -> Fields:
         """Sends the held values, and returns the receipt for a `record` call or a success."""
         self._emitted.flush()
-        optional = {"read": sorted(self._read), "canceled": self._is_canceled, "emitted": self._emitted_count, **more}
+        optional = {"read": sorted(self._read), "emitted": self._emitted_count, **more}
         return {"received": self._received, **{name: value for name, value in optional.items() if value}}
 
     def suspension_fields(self, **more: object) -> Fields:
         return self.fields(backoff=sorted(self._in_backoff), **more)
 
-    def failure_fields(self, *, is_step_error: bool) -> Fields:
+    def failure_fields(self) -> Fields:
         resume = self._had_pending_work or bool(self._cut_short - self._retrying - self._in_backoff)
-        retrying = sorted(self._retrying)
-        return self.suspension_fields(retrying=retrying, resume=resume, compensating=is_step_error, withdrawn=self._returned)
+        return self.suspension_fields(retrying=sorted(self._retrying), resume=resume)

@@ -6,19 +6,21 @@ handler has unwound, whatever the handler does in the meantime.
 
 from __future__ import annotations
 
+import hashlib
 import inspect
 import json
+import re
 import threading
 import time
-import unicodedata
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from ... import _endpoints as endpoints
 from ... import _results
+from ..._introspection import signature
 from ..._transport.clock import now
 from ..._wire.request import Fields, Request, to_json
 from ...errors import OUTAGE_ERRORS, Error, ResultDiscarded
@@ -27,7 +29,8 @@ from ..signals import Stopped
 from ..task import Fail, Interrupted, Task, _ms
 from ..updates import excess_of
 from .child_job import ChildJob
-from .history import ReplayPosition
+from .divergence import Diverged, difference
+from .history import History, ReplayPosition, is_undo
 from .methods import Continued, Suspended
 from .pending_work import HandlerScope, current_step
 from .rejection import INVALID_STEP
@@ -37,6 +40,9 @@ if TYPE_CHECKING:
     from .._client import WorkerClient
 
 NAME_BYTES_MAX = 200
+#: This leaves room for `undo(...)` and `changed(...)`.
+INNER_NAME_BYTES_MAX = 190
+CONTROL_CHARACTER = re.compile(r"[\x00-\x1f\x7f-\x9f\ud800-\udfff]")
 RESULT_BYTES_MAX = 2 << 20
 #: The reason of a step whose result cannot be stored.
 INVALID_RESULT = "invalid_result"
@@ -44,7 +50,6 @@ INVALID_RESULT = "invalid_result"
 LIMIT_MARGIN_S = 1.0
 # The delay before repeating a read during an outage.
 PAUSE_S = 0.25
-PENDING_WORK_HINT = "move that work into a step, or finish it before the wait"
 
 #: Checks the steps of one call against the rules, and returns them. A race has several steps.
 Enter = Callable[[], list[Step]]
@@ -68,7 +73,14 @@ class RunRules(ABC):
         #: The steps whose errors the handler has received since it last called a step.
 
         self.failed_steps: list[str] = []
-        self.position = ReplayPosition()
+
+        self.replay: Fields = task.claimed.get("replay") or {}
+        #: Whether the handler only supplies its undos, so that no step starts.
+        self.is_undoing = bool(self.replay.get("undoing"))
+        self.history = History()
+        self.position = ReplayPosition(self.history, {})
+        #: The answers of `changed`.
+        self.changes: dict[str, bool] = {}
         #: The time of the latest call or outcome of a step.
         self.active_at = now()
         #: The threads that have run the code of steps.
@@ -81,69 +93,51 @@ class RunRules(ABC):
         #: The updates since the replay last passed a stored step. They are new if no stored step follows, as after a deploy.
 
         self._held_updates: list[tuple[str, str]] = []
-        self._names: set[str] = set()
+        #: The steps that the handler has called.
+        self.names: set[str] = set()
         self._default_scope = HandlerScope(task.title)
-
-    def call(self, enter: Enter) -> tuple[Step, Any]:
-        """Blocks until one of the steps has an outcome. Returns that step and its result, or raises its error."""
-        with self.scope.calling():
-            return self._call_blocking(enter)
-
-    @abstractmethod
-    def _call_blocking(self, enter: Enter) -> tuple[Step, Any]: ...
-
-    @abstractmethod
-    async def call_async(self, enter: Enter) -> tuple[Step, Any]:
-        """Like `call`, for a coroutine."""
-
-    @abstractmethod
-    def load(self) -> object:
-        """Reads the stored steps, unless that has already happened."""
-
-    @property
-    @abstractmethod
-    def needs_pages(self) -> bool:
-        """Whether `load` would send requests."""
-
-    @abstractmethod
-    def suspension(self) -> str:
-        """Returns the members of the `suspend` call."""
-
-    @abstractmethod
-    def conclude(self, item: bytes) -> None:
-        """Prepares for the lease call that ends the run."""
 
     @abstractmethod
     def notify(self) -> None:
         """Wakes the steps that wait for a change of this run."""
 
-    @abstractmethod
-    def _stored_record(self, name: str) -> Fields | None: ...
-
-    def enter_run_step(self, name: str, function: Callable[..., Any], code: Callable[[], Any], options: StepOptions) -> Step:
+    def run_step(self, name: str, function: Callable[..., Any], args: Any, kwargs: Fields, options: StepOptions) -> Step:
         step = self._enter(name, "run")
+        if "undo" in kwargs:
+            kwargs = dict(kwargs)
+            with suppress(ValueError):  # Some C functions have no signature.
+                if "undo" in signature(function).parameters:
+                    self.reject(name, "its function has a parameter `undo`, which the step would take as its own; rename it")
+            self._add_undo(step, kwargs.pop("undo"), args, kwargs)
+
         values = self.client.functions.result_codec(function)
         step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
         step.encode_result = values.encode_result
-        step.code = code
+        step.code = partial(function, *args, **kwargs)
         step.is_async = inspect.iscoroutinefunction(function)
         step.options = options
         return step
 
-    def children(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]]) -> Step:
-        children = list(jobs)
-        step = self._enter(name, "children", len(children))
+    def children(self, name: str, children: list[ChildJob[Any] | Mapping[str, Any]], undo: Any, *, is_single: bool) -> Step:
         if not all(isinstance(child, (ChildJob, Mapping)) for child in children):
             self.reject(name, "expected calls such as `resize.with_args(path)`, or job specs")
+        child_specs = [child.spec if isinstance(child, ChildJob) else child for child in children]
+        try:
+            digest = _digest_of(child_specs)
+        except (TypeError, ValueError, OverflowError) as error:
+            self.reject(name, str(error))
 
+        step = self._enter(name, "children", children=len(children), digest=digest)
         step.children = len(children)
+        step.is_single = is_single
         step.rebuild = [self._rebuild_for(child) for child in children]
-        if not children:
+        if children:
+            self._add_undo(step, undo, (), {})
+        else:
             step.record = {"status": "success", "order": -1}
 
-        child_specs = (child.spec if isinstance(child, ChildJob) else child for child in children)
         specs = self.client._hooks.apply_all(child_specs)  # noqa: SLF001
-        return self._prepare_wait(step, lambda: {"jobs": [serialize_spec(spec) for spec in specs]})
+        return self._prepare_wait(step, lambda: {"jobs": [serialize_spec(spec) for spec in specs], "digest": digest})
 
     def sleep(self, name: str, duration: Any) -> Step:
         step = self._prepare_wait(self._enter(name, "sleep"), lambda: {"ms": _ms(duration)})
@@ -152,27 +146,15 @@ class RunRules(ABC):
         return step
 
     def signal(self, name: str, signal: str | None, timeout: Any) -> Step:
-        named = {} if signal is None else {"signal": signal}
-        step = self._enter(name, "signal")
-        step.signal = name if signal is None else signal
+        named = {"signal": name if signal is None else signal}
+        step = self._enter(name, "signal", **named)
+        step.signal = named["signal"]
         return self._prepare_wait(step, lambda: named if timeout is None else {**named, "timeout_ms": _ms(timeout)})
-
-    def with_options(self, wait: Step, options: StepOptions) -> Step:
-        if options.compensation:
-            wait.options = StepOptions(compensation=True)
-        return wait
-
-    def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
-        try:
-            self.end(Interrupted() if self.task.stop.voids_return else Continued(self._continuation_spec(job)))
-        except (TypeError, ValueError, OverflowError) as error:
-            self.end(Fail(INVALID_STEP, f"cannot continue as a new job: {error}", retryable=False))
-        raise Suspended
 
     def hold_update(self, name: str, text: str) -> None:
         """Keeps an update that an earlier run has probably sent."""
         with self.changed:
-            self._held_updates.append((name, text))
+            self._held_updates += [] if self.is_undoing else [(name, text)]
             if self.position.is_ahead:  # Another thread has just ended the replay.
                 self.end_replay()
 
@@ -183,14 +165,6 @@ class RunRules(ABC):
             self.task.tell(name, text)
         self._held_updates.clear()
 
-    @abstractmethod
-    def review_outcome(self, *, is_success: bool) -> None:
-        """Replaces the handler's outcome if the handler has had no chance to compensate."""
-
-    @abstractmethod
-    def receipt_for(self, outcome: str) -> Fields:
-        """Returns the receipt for a `finish` call."""
-
     def result_of(self, step: Step) -> Any:
         """Returns the result of a step that has an outcome, or raises its error."""
         record = step.record or {}
@@ -200,18 +174,26 @@ class RunRules(ABC):
             if step.order >= 0:
                 self._held_updates.clear()
 
+        if record["status"] == "abandoned":
+            cause = f"an earlier run gave up on the step {step.name!r}, but this run still awaits it"
+            self.end(Diverged([step.name], cause, "roll the code back, or use `raftq retry --from STEP`"))
+            raise Suspended
         if record["status"] != "success":
             self.failed_steps.append(step.name)
             raise step.failure() from None
 
         try:
-            if step.type == "children":
-                return [child.result for child in step.child_results()]
-            if step.rebuild:
-                return step.rebuild[0](*_results.unwrap(self.task.id, record.get("result")))
-            return record.get("result")
+            return self.value_of(step)
         except (TypeError, ResultDiscarded) as error:
             self.reject(step.name, str(error))
+
+    def value_of(self, step: Step) -> Any:
+        """Converts the result of a step that has succeeded."""
+        if step.type == "children":
+            results = [child.result for child in step.child_results()]
+            return results[0] if step.is_single else results
+        stored = (step.record or {}).get("result")
+        return step.rebuild[0](*_results.unwrap(self.task.id, stored)) if step.rebuild else stored
 
     @property
     def scope(self) -> HandlerScope:
@@ -232,8 +214,20 @@ class RunRules(ABC):
         return self.task.stop.cause is not None or self.task.is_lost
 
     @property
-    def is_inside_step(self) -> bool:
-        return self._enclosing_step() is not None
+    def may_have_stopped_partway(self) -> bool:
+        """Whether code that returns now was told to stop."""
+        stop = self.task.stop
+        return stop.voids_return or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}
+
+    @property
+    def is_behind(self) -> bool:
+        return bool(self.position.missing)
+
+    @property
+    def enclosing_step(self) -> Step | None:
+        step = self.origin_step
+        # An asyncio task that a step has created can outlive the step.
+        return step if step is not None and step.is_running else None
 
     @property
     def origin_step(self) -> Step | None:
@@ -259,38 +253,23 @@ class RunRules(ABC):
                 self.ending = ending
         self.notify()
 
-    def close(self) -> None:
-        """Keeps the steps that a finished handler has left behind from changing its outcome."""
-        with self.changed:
-            if self.ending is None:
-                self.decides_outcome = False
-                self.is_closed = True
-                self.ending = Interrupted()
-        self.notify()
+    def fail(self, message: str) -> None:
+        """Fails the job permanently, because another attempt would break the same rule."""
+        self.end(Fail(INVALID_STEP, message, retryable=False))
 
     def reject(self, name: object, cause: str) -> NoReturn:
-        """Fails the job permanently, because another attempt would break the same rule."""
-        self.end(Fail(INVALID_STEP, f"cannot run step {name!r}: {cause}", retryable=False))
+        self.fail(f"cannot run step {name!r}: {cause}")
         raise Suspended
 
     @property
+    def last_moment(self) -> float:
+        """When a waiting run must end, because the time limit would otherwise fail the attempt."""
+        return self.task.stop.limit_at - min(LIMIT_MARGIN_S, self.task.stop.limit_s / 2)
+
+    @property
     def pending_work_deadline(self) -> float:
-        """Until when pending work postpones a suspension, which must come before the time limit would fail the job."""
-        stop = self.task.stop
-        latest = stop.limit_at - min(LIMIT_MARGIN_S, stop.limit_s / 2)
-        return min(self.active_at + self.task.link.pending_work_s, latest)
-
-    def suspend_unless(self, *, has_pending_work: bool) -> None:
-        """Suspends a run that needs a wait, unless pending work postpones that."""
-        if has_pending_work:
-            if now() < self.pending_work_deadline:
-                return
-            self.warn_of_dropped_work()
-        self.end(Suspended())
-
-    def warn_of_dropped_work(self) -> None:
-        self.has_dropped_work = True
-        self.task.log_always(f"the job was suspended, but its handler may have had other work pending; {PENDING_WORK_HINT}")
+        """Until when the run waits for work that might not exist."""
+        return min(self.active_at + self.task.link.pending_work_s, self.last_moment)
 
     def read_pages(self, request: Callable[[str | None], Request[Fields]], after: str | None = None) -> list[Fields]:
         """Reads a list that the lease authorizes, and keeps trying through an outage until the task must stop."""
@@ -329,9 +308,7 @@ class RunRules(ABC):
 
         Raises a permanent `Fail` for a result that cannot be stored, because a retry would repeat the step's side effect.
         """
-        stop = self.task.stop
-        # Code that was told to stop may have returned partway.
-        if step.has_nested_step or stop.voids_return or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}:
+        if step.has_nested_step or self.may_have_stopped_partway:
             self.end(Interrupted())
             raise Suspended
         if inspect.iscoroutine(result):
@@ -359,42 +336,65 @@ class RunRules(ABC):
             raise error  # The handler or the worker has canceled the step.
         return error
 
-    def _enter(self, name: str, step_type: StepType, children: int | None = None) -> Step:
-        """Checks a call against the rules, and looks up its record."""
-        if (outer := self._enclosing_step()) is not None:
+    def _enter(self, name: str, step_type: StepType, **details: object) -> Step:
+        """Checks a call against the rules and the history, and looks up its record. The caller holds the run's lock."""
+        if (outer := self.enclosing_step) is not None:
             outer.has_nested_step = True
             self.reject(name, f"it is inside step {outer.name!r}; call steps only from the handler")
         if self.is_over:
             raise Suspended
+        self.check_name(name, NAME_BYTES_MAX)
 
-        if not _is_valid_name(name):
-            self.reject(name, f"expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters")
+        stored = self.history.steps.get(name)
+        record: Fields | None = None if stored is None else json.loads(stored.encoded)
+        if name in self.names:
+            self.reject(name, "its name was already used in this run; in a loop, put the item's ID in the name")
+        if record is None and is_undo(name):
+            self.reject(name, "names of this form are reserved for undos")
+        if record is not None and (cause := difference(record, {"type": step_type, **details})):
+            self.end(Diverged([name], f"the step {name!r} {cause}"))
+            raise Suspended
 
-        record = self._stored_record(name)
-        self._reach(name, record)
-        if record is not None:
-            self._check_unchanged(record, step_type, children)
+        self.names.add(name)
+        if record is not None or name in self.position.passed:
+            self._held_updates.clear()
+        self.position.missing.pop(name, None)
+        self.position.passed.discard(name)
+
+        if record is not None and record["status"] == "started":
+            record = None
         if record is None and self.must_stop:
             self.end(Interrupted())
             raise Suspended
-
-        if children != 0:
+        if details.get("children") != 0:
             self.failed_steps = []
         self.active_at = now()
         return Step(name, step_type, record)
 
-    def _reach(self, name: str, record: Fields | None) -> None:
-        with self.changed:
-            if name in self._names:
-                self.reject(name, "its name was already used in this run; in a loop, put the index in the name")
-            self._names.add(name)
+    def check_name(self, name: object, size_max: int) -> None:
+        if not (isinstance(name, str) and 0 < len(name.encode(errors="replace")) <= size_max) or CONTROL_CHARACTER.search(name):
+            self.reject(name, f"expected a name of 1 to {size_max} bytes without control characters")
 
-            was_waiting = self.position.reach(name)
-            if record is not None or was_waiting:
-                self._held_updates.clear()
+    def _add_undo(self, step: Step, undo: Any, args: Any, kwargs: Fields) -> None:
+        """Checks the undo now, because a mistake would otherwise show only once the step must be undone."""
+        if undo is None:
+            return
+        self.check_name(step.name, INNER_NAME_BYTES_MAX)
+        try:
+            with suppress(ValueError):
+                step.undo_takes_result = "result" in signature(undo).parameters and "result" not in kwargs
+                signature(undo, follow_wrapped=False).bind(
+                    *args, **kwargs, **({"result": None} if step.undo_takes_result else {})
+                )
+        except TypeError as error:
+            self.reject(step.name, f"its undo must be a function that takes the step's arguments: {error}")
 
-    def _continuation_spec(self, job: ChildJob[Any] | Mapping[str, Any]) -> Fields:
-        if (outer := self._enclosing_step()) is not None:
+        step.undo = partial(undo, *args, **kwargs)
+        stored = self.history.steps.get(step.name)
+        step.must_declare_undo = stored is None or stored.undo not in ("pending", "done")
+
+    def continuation_spec(self, job: ChildJob[Any] | Mapping[str, Any]) -> Fields:
+        if (outer := self.enclosing_step) is not None:
             outer.has_nested_step = True
             raise ValueError(f"the call is inside step {outer.name!r}; continue only from the handler")
         if not isinstance(job, (ChildJob, Mapping)):
@@ -406,25 +406,7 @@ class RunRules(ABC):
             spec = {**spec, "meta": self.task.job["meta"]}
 
         # The copy keeps the handler's cleanup code from changing the arguments.
-        fields = dict(json.loads(to_json(serialize_spec(self.client._hooks.apply(spec)))))  # noqa: SLF001
-        self._prepare_continuation()
-        return fields
-
-    @abstractmethod
-    def _prepare_continuation(self) -> None:
-        """Warns of the work that a continuation stops. Raises `ValueError` if it would lose a signal."""
-
-    def _check_unchanged(self, record: Fields, step_type: StepType, children: int | None) -> None:
-        name = record["name"]
-        if record["type"] != step_type:
-            self.reject(name, f"it was stored as a {record['type']} step, and is now a {step_type} step; give it a new name")
-        if record.get("children") != children:
-            self.reject(name, f"it was stored with {record['children']} children, and now has {children}; give it a new name")
-
-    def _enclosing_step(self) -> Step | None:
-        step = self.origin_step
-        # An asyncio task that a step has created can outlive the step.
-        return step if step is not None and step.is_running else None
+        return dict(json.loads(to_json(serialize_spec(self.client._hooks.apply(spec)))))  # noqa: SLF001
 
     def _prepare_wait(self, step: Step, fields: Callable[[], Mapping[str, Any]]) -> Step:
         if step.record is None:
@@ -438,7 +420,15 @@ class RunRules(ABC):
         return lambda data, is_typed: self.client.functions.rebuild_result(op, data, is_typed=is_typed)
 
 
-def _is_valid_name(name: object) -> bool:
-    if not isinstance(name, str) or not 0 < len(name.encode(errors="replace")) <= NAME_BYTES_MAX:
-        return False
-    return name.isprintable() or all(unicodedata.category(character) not in ("Cc", "Cs") for character in name)
+def _digest_of(specs: Iterable[Mapping[str, Any]]) -> str:
+    """Identifies the work of some children, whatever their options are."""
+    work = [[_work_of(op) for op in spec.get("ops") or [spec]] for spec in map(serialize_spec, specs)]
+    text = json.dumps(work, ensure_ascii=False, separators=(",", ":"), sort_keys=True)
+    return hashlib.sha256(text.encode()).hexdigest()[:32]
+
+
+def _work_of(op: Fields) -> list[Any]:
+    args = next((op[name] for name in ("args", "argv", "shell", "body", "sleep") if op.get(name) is not None), None)
+    if str(op.get("kind")).partition(":")[0] == "python" and isinstance(args, dict):
+        args = {name: args.get(name) for name in ("function", "args", "kwargs")}
+    return [op.get("kind"), args]

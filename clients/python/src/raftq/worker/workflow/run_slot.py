@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import math
-import time
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -14,8 +12,6 @@ if TYPE_CHECKING:
 
 # Branches that start together call their first steps within this time, and should not have to queue for a slot.
 QUIET_S = 0.1
-# How long pending work keeps a slot that another job needs, in a worker that cannot lend it.
-UNLENDABLE_S = 1.0
 # The time limit keeps running while a run waits for a slot, so the wait can use only this share of it.
 LIMIT_SHARE = 0.1
 
@@ -29,29 +25,22 @@ class RunSlot:
         self._is_lent = False
         #: When the run stops waiting for a slot, if it is waiting for one.
         self._reclaim_until: float | None = None
-        #: Whether the previous run lost its pending work to other jobs. Under steady load, that could otherwise repeat forever.
+        #: Whether the previous run got no slot back, and lost its pending work. That could otherwise repeat forever.
         self._must_keep = False
         with suppress(ValueError):
             self._link.displaced_jobs.remove(run.task.id)
             self._must_keep = True
 
-    def offer(self, *, is_contended: bool) -> None:
-        """Offers the slot to other jobs, because all calls are waiting."""
-        run = self._run
-        quiet_s = now() - run.active_at
-        if self._must_keep or quiet_s < QUIET_S or (self._is_lent and self._reclaim_until is None):
-            return
+    def offer(self) -> bool:
+        """Offers the slot to other jobs, because all calls are waiting. Returns false if the worker cannot lend it."""
+        if self._must_keep or now() < self._run.active_at + QUIET_S or (self._is_lent and self._reclaim_until is None):
+            return True
 
-        reply = self._link.slot_lender.lend(run.task)
+        reply = self._link.slot_lender.lend(self._run.task)
         if reply == "granted":
             self._is_lent = True
             self._reclaim_until = None
-        elif is_contended and self._can_postpone_work:
-            if reply == "full":
-                run.postpone()
-            elif reply == "unsupported" and quiet_s >= UNLENDABLE_S:
-                self._link.displaced_jobs.append(run.task.id)
-                run.postpone()
+        return reply in ("granted", "later")
 
     def take(self, *, can_wait: bool = True) -> bool:
         """Returns whether the run has a slot. If it gets none in time, the job returns to its queue for any worker."""
@@ -72,10 +61,3 @@ class RunSlot:
     def on_progress(self) -> None:
         """Notes that the run has got further than the previous one."""
         self._must_keep = False
-
-    @property
-    def _can_postpone_work(self) -> bool:
-        """Whether the cluster can resume the job in time for its pending work to finish before any wait times out."""
-        deadlines_ms = [(step.record or {}).get("until") or math.inf for step in self._run.open_waits]
-        left_s = min(deadlines_ms, default=math.inf) / 1000 - time.time()
-        return left_s > 2 * self._link.pending_work_s

@@ -8,26 +8,24 @@ The cluster assigns every order, so a step's outcome always comes from the histo
 
 from __future__ import annotations
 
-import logging
 import math
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ..._transport.clock import now
 from ..._wire.request import Fields
-from ...errors import StepFailed
-from ..task import Interrupted, Task, _ms
-from . import blocking
-from ._catch_up import CatchUp, list_steps
-from ._compensations import CompensationOrder
+from ..task import Fail, Interrupted, Task, _ms
+from . import blocking, undo
 from .call import Call
-from .history import History, ReplayPosition
-from .methods import Continued, Suspended
+from .divergence import Diverged, list_steps, skipped
+from .history import ReplayPosition
+from .methods import Continued, Suspended, is_step_failure
 from .outbox import Outbox
 from .pending_work import is_in_event_loop
 from .receipt import Receipt
-from .rules import Enter, RunRules
+from .rejection import INVALID_STEP
+from .rules import INNER_NAME_BYTES_MAX, Enter, RunRules
 from .run_slot import RunSlot
 from .step import Step
 from .suspender import Suspender
@@ -35,12 +33,12 @@ from .suspender import Suspender
 if TYPE_CHECKING:
     from .._client import WorkerClient
     from .awaiting import CallScheduler
-
-log = logging.getLogger("raftq")
+    from .child_job import ChildJob
 
 # How long a run that must stop still waits for the commit of its finished steps.
 LAST_COMMIT_S = 1.0
 POLL_INTERVAL_S = 0.1
+SUBMISSION = "the handler submits a job or sends a signal outside steps, which every replay would repeat; move that into a step"
 
 
 class RunState(RunRules):
@@ -48,12 +46,8 @@ class RunState(RunRules):
 
     def __init__(self, task: Task, client: WorkerClient) -> None:
         super().__init__(task, client)
-        self.history = History()
         self.emitted = task._emitted_values  # noqa: SLF001  A task can emit values before it has a run.
-        self._replay: Fields = task.claimed.get("replay") or {}
-        self.receipt = Receipt(self._replay, task.held_since, self.emitted)
-        self._catch_up = CatchUp(self.history, {}, None)
-        self._compensations = CompensationOrder(self)
+        self.receipt = Receipt(self.replay, task.held_since, self.emitted)
 
         self.outbox = Outbox(self)
         self.suspender = Suspender(self)
@@ -65,7 +59,7 @@ class RunState(RunRules):
         #: The calls that `advance` has not finished with, and the calls that have an outcome.
         self.unstarted: set[Call] = set()
         self.ready: set[Call] = set()
-        #: The calls that neither start nor fail until the replay has caught up, or until other children have ended.
+        #: The calls that neither start nor fail until the replay has caught up.
         self.held: set[Call] = set()
         #: The steps whose code is running, and the waits that are open in the cluster.
 
@@ -76,16 +70,25 @@ class RunState(RunRules):
         #: Whether the suspension asks for an immediate new run.
 
         self.resumes = False
-        #: When the cluster must resume the suspended job, even if none of its waits has ended.
-        self.resume_after_ms: int | None = None
         #: The cause that unfinished steps fail with, until the handler has received the first such failure.
         self._final_cause: Fields | None = task.job.get("final_run")
 
+        #: The earlier steps that the handler has called with an undo.
+        self.undos: dict[str, Step] = {}
+        #: The latest call for each signal.
+        self._listeners: dict[str, Call] = {}
+        #: Whether the handler has passed on a step's error, and the steps that it had left behind when it returned or continued.
+        self.has_step_failed = False
+        self.unreceived: dict[str, None] = {}
+
+        self.is_reviewed = False
         self._is_loaded = False
         self._load_lock = threading.Lock()
 
-    def _call_blocking(self, enter: Enter) -> tuple[Step, Any]:
-        return blocking.call(self, enter)
+    def call(self, enter: Enter) -> tuple[Step, Any]:
+        """Blocks until one of the steps has an outcome. Returns that step and its result, or raises its error."""
+        with self.scope.calling():
+            return blocking.call(self, enter)
 
     async def call_async(self, enter: Enter) -> tuple[Step, Any]:
         from .awaiting import CallScheduler  # noqa: PLC0415  That module imports asyncio, which is slow.
@@ -94,44 +97,47 @@ class RunState(RunRules):
 
     def open_call(self, enter: Enter, on_ready: Callable[[Call], None] = lambda _: None) -> Call:
         """Registers a call. The caller must end it with `give_up`, even after `deliver`."""
-        version = self.history.version
-        steps = enter()
+        self.load()
         with self.changed:
-            if version != self.history.version:  # A wait can have ended since its record was looked up.
-                for step in steps:
-                    step.record = self.history.record(step.name) or step.record
-
+            steps = enter()
             call = Call(steps, on_ready)
             for step in steps:
                 self.calls[step.name] = (call, step)
                 self.receipt.schedule(step)
                 self._note_record(step)
+                self._note_call(call, step)
 
             if call.is_ready:
                 self._mark_ready(call)
             else:
-                call.is_final = self._receives_final_cause(call)
-                if call.is_final or any(step.record is None and step.due_at is None for step in steps):
+                call.is_final = self._final_cause is not None
+                if not self.is_behind and any(call.is_final or (step.record is None and step.due_at is None) for step in steps):
                     self.end_replay()
                 self.unstarted.add(call)
+
             self.suspender.is_contended = False
-            self._review_held_calls()
+            if self.held and not (self.is_behind or self.is_undoing):
+                self.unstarted |= self.held
+                self.held = set()
+                self.notify()
         return call
 
     def advance(self, call: Call) -> bool:
         """Queues what must commit before a call's code can start. Returns true when the caller must run `call.starting`."""
         if call not in self.unstarted:
             return False
+        if self.is_behind or self.is_undoing:
+            self.unstarted.discard(call)
+            self.held.add(call)
+            return False
         if self.task.is_recalled:
             self.hand_back()
             return False
 
         if not call.is_queued:
-            if self._postpone_call(call):
-                return False
             call.is_queued = True
             self._queue(call)
-        if not call.code_steps:
+        if self.is_over or not call.code_steps:
             self.unstarted.discard(call)
             return False
 
@@ -139,6 +145,7 @@ class RunState(RunRules):
         if not (call.starting and self._prepare_start(call)):
             return False
 
+        self.end_replay()
         self.emitted.flush()
         for step in call.starting:
             step.started_at = now()
@@ -148,51 +155,100 @@ class RunState(RunRules):
             self.unstarted.discard(call)
         return True
 
-    def resolve_held_calls(self) -> bool:
-        """Decides what becomes of the held calls of a handler that can do nothing else. Returns false if they must wait."""
-        if added := {call for call in self.held if all(map(self._catch_up.can_start, call.live))}:
-            # These steps lead to the compensation, so they get the same retries and the same protection.
-            for call in added:
-                call.is_final = False
-                for step in call.live:
-                    step.options = step.options._replace(compensation=True)
-            self._release(added)
-        elif not all(call.is_final or call in self.held for call, _ in self.calls.values()):
-            return False
-        elif self._catch_up.can_skip_removed_steps:
-            self._catch_up.skip_removed_steps()
-            self._release(self.held)
-        else:
-            self.end(self._catch_up.failure())
-        return True
+    @property
+    def can_hold_outcome(self) -> bool:
+        """Whether a stored outcome can still wait for other branches to reach their steps."""
+        patience_s = min(self.task.link.pending_work_s, (self.task.stop.limit_at - self.active_at) / 2)
+        return now() < self.active_at + patience_s and not self.must_stop
 
-    def review_outcome(self, *, is_success: bool) -> None:
+    def decide_change(self, name: str) -> str | None:
+        """Stores the answer in `changes`, and returns the name of the step that the caller must run for it, if any."""
+        marker = f"changed({name})"
+        self.check_name(name, INNER_NAME_BYTES_MAX)
+        self.load()
         with self.changed:
-            if self.is_cut_short:
+            if name in self.changes:
+                return None
+            self.changes[name] = marker in self.history.steps or marker in self.position.passed or not self.position.passed
+            return marker if self.changes[name] else None
+
+    def check_submission(self) -> None:
+        """Raises `Suspended` instead of letting the handler submit what an earlier or later run would also submit."""
+        self.load()
+        with self.changed:
+            if self.is_reviewed or self.is_closed or isinstance(self.ending, Continued):
                 return
-            if self._catch_up.has_skipped_compensation(is_success=is_success):
-                self.ending = self._catch_up.failure()
-                self.decides_outcome = True
-                self.is_closed = False
-                self.failed_steps = []  # A retry must replay the cancellation.
-            elif warning := self._catch_up.take_warning():
-                self.task.log_always(warning)
+            is_repeated = self.is_behind and any(step.type != "run" for step in self.history.steps.values())
+            if is_repeated or any(step.type != "run" and not call.is_ready for call, step in self.calls.values()):
+                self.fail(f"cannot run the workflow: {SUBMISSION}")
+            if self.is_undoing or self.is_over:
+                self.end(Diverged([], SUBMISSION))
+                raise Suspended
+
+    def continue_as(self, job: ChildJob[Any] | Mapping[str, Any]) -> NoReturn:
+        try:
+            ending = Interrupted() if self.task.stop.voids_return else Continued(self.continuation_spec(job))
+        except (TypeError, ValueError, OverflowError) as error:
+            self.fail(f"cannot continue as a new job: {error}")
+        else:
+            with self.changed:
+                if self.ending is None:
+                    self._note_unreceived()
+                self.end(ending)
+        raise Suspended
+
+    def close(self, error: BaseException | None) -> bool:
+        """Marks the end of the handler, after which no step starts. Returns whether the running steps must end first."""
+        with self.changed:
+            if self.ending is None:
+                self.decides_outcome = False
+                self.is_closed = True
+                self.has_step_failed = is_step_failure(error) and not self.is_undoing
+                self.ending = Interrupted()
+                if error is None:
+                    self._note_unreceived()
+        self.notify()
+        return isinstance(self.ending, Continued) or (self.is_closed and (error is None or self.has_step_failed))
+
+    def review(self, error: BaseException | None, wait: undo.Await | None) -> None:
+        """Replaces the outcome of a handler that has ended, if it breaks a rule or if this is an undo run."""
+        if self.is_reviewed:
+            return
+        self.is_reviewed = True
+        is_leaving = self.close(error)
+
+        if self.is_undoing:
+            if self._is_loaded and not self.resumes:
+                stop = error if self.is_closed else self.ending
+                self._replace_ending(Interrupted())
+                self._replace_ending(self.undo(stop, wait))
+        elif is_leaving:
+            if self.is_behind:
+                self._replace_ending(Interrupted() if self.must_stop else skipped(self.position.missing))
+            elif self.unreceived and not self.has_step_failed:
+                cause = f"it has not received the outcomes of the steps {list_steps(self.unreceived)}; await or cancel them first"
+                failure = Fail(INVALID_STEP, f"cannot end the workflow: {cause}", retryable=False)
+                self._replace_ending(Interrupted() if self.must_stop else failure)
+            with self.changed:
+                while self.executing and not (self.must_stop or self.enclosing_step or is_in_event_loop()):
+                    self.changed.wait(POLL_INTERVAL_S)
+
+    def undo(self, stop: BaseException | None, wait: undo.Await | None) -> BaseException:
+        """Returns the outcome of an undo run. `stop` is what has ended its replay."""
+        from ..middleware import Pipeline  # noqa: PLC0415  That module imports the task's module.
+
+        if self.must_stop:
+            return Interrupted()
+        return undo.find_missing(self, stop) or undo.run_all(self, wait or Pipeline().wait_for)
 
     def hand_back(self) -> None:
         """Ends the run at a step boundary, and returns the job to its queue."""
         self.resumes = True
         self.end(Suspended())
 
-    def postpone(self) -> None:
-        """Suspends a run despite its pending work, which starts over in a later run."""
-        self.resume_after_ms = max(_ms(self.task.link.pending_work_s), 1)
-        self.warn_of_dropped_work()
-        self.end(Suspended())
-
     def retry(self, step: Step, error: Exception) -> None:
         """Fails the attempt, so that this step runs again after its backoff."""
-        scope = self.scope
-        has_pending_work = scope.has_busy_tasks(counts_timeouts=False) if is_in_event_loop() else scope.has_busy_threads
+        has_pending_work = self.scope.has_pending_work(counts_timeouts=False)
         with self.changed:
             self.receipt.on_retry(step, (called for _, called in self.calls.values()), has_pending_work=has_pending_work)
             self.end(error)
@@ -203,11 +259,14 @@ class RunState(RunRules):
             first_undelivered = min((call.order for call in self.ready), default=math.inf)
             self.receipt.on_idle(first_undelivered, has_dropped_work=self.has_dropped_work)
 
-    def receipt_for(self, outcome: str) -> Fields:
+    def outcome_fields(self, outcome: str) -> Fields:
+        """Returns what a `finish` call reports about the steps."""
         with self.changed:
             if outcome == "success":
-                return self.receipt.fields()
-            return self.receipt.failure_fields(is_step_error=isinstance(self.task.reporting.raised, StepFailed))
+                return {"receipt": self.receipt.fields()}
+            fields = {"failed_steps": self.failed_steps, "step_failed": self.has_step_failed, "undos": self.outbox.late_undos}
+            stated = {name: value for name, value in fields.items() if value and not self.is_undoing}
+            return {"receipt": self.receipt.failure_fields(), **stated}
 
     def apply(self, pages: Sequence[Fields], since: str | None, own_results: Mapping[str, Any] | None = None) -> None:
         """Adds a read to the history, and passes new outcomes to their calls."""
@@ -242,9 +301,8 @@ class RunState(RunRules):
             winner = call.winner
             if call.is_final and self._final_cause is not None and (winner.record or {}).get("error") is not None:
                 self._final_cause = None
-            self.receipt.on_delivered(winner)
-            self._catch_up.on_delivered(winner)
-            self._compensations.on_delivered(winner)
+            if not self.is_undoing:
+                self.receipt.on_delivered(winner)
             self._retire(call, winner)
         return winner, self.result_of(winner)
 
@@ -280,10 +338,6 @@ class RunState(RunRules):
         return bool(self.executing) or self.outbox.is_busy
 
     @property
-    def is_catching_up(self) -> bool:
-        return bool(self.held) and self._catch_up.is_behind
-
-    @property
     def can_proceed(self) -> bool:
         """Whether a call has an outcome to deliver, or something to start."""
         return bool(self.ready) or not all(call.is_in_backoff for call in self.unstarted)
@@ -298,27 +352,19 @@ class RunState(RunRules):
                 return
             first = self.task.job.get("steps")
             cached = self.task.link.histories.take(self.task.id)
-            if cached is not None and self.needs_pages:
+            if cached is not None and self.needs_pages and not self.is_undoing:
                 cached.apply(self.read_steps(cached.version), cached.version)
                 self.history = cached
             elif first is not None:
                 self.history.apply(self.read_steps(None, first), None)
 
-            backoffs = [(math.inf, name) for name in self.receipt.delayed_steps]
-            self.position = ReplayPosition([*self.history.orders(), *backoffs], self._replay.get("received", math.inf))
-            self._catch_up = CatchUp(self.history, self._replay, self._final_cause)
-            self.receipt.on_loaded(self.history)
-            self.emitted.on_loaded(self.history)
+            self.position = ReplayPosition(self.history, self.replay)
             self._is_loaded = True
-
-    def suspension(self) -> str:
-        with self.changed:
-            return self.outbox.suspension()
 
     def conclude(self, item: bytes) -> None:
         is_success = self.task.is_success(item.decode())
         with self.changed:
-            self.close()
+            self.close(Interrupted())
             if self.is_closed or isinstance(self.ending, Continued):
                 self.end_replay()
             if is_success:
@@ -340,71 +386,24 @@ class RunState(RunRules):
         for scheduler in self.schedulers:
             scheduler.notify()
 
-    def _stored_record(self, name: str) -> Fields | None:
-        self.load()
+    def _replace_ending(self, ending: BaseException) -> None:
         with self.changed:
-            self.receipt.on_called(name)
-            self._catch_up.on_called(name)
-            self.emitted.on_called(name)
-            return self.history.record(name)
+            self.ending = ending
+            self.decides_outcome = True
+            self.is_closed = self.has_step_failed = False
+            self.failed_steps = []
 
-    def _prepare_continuation(self) -> None:
-        self.load()
-        with self.changed:
-            # The handler's state would lack these signals, and the new job would never receive them.
-            known = {*self._names, *self._replay.get("unread", ())}
-            uncalled = [name for name, step in self.history.outcomes() if step.type == "signal" and name not in known]
-            records = (self.history.record(name) or {} for name in uncalled)
-            last_order = self.position.last_order
-            skipped = [record for record in records if record["status"] == "success" and record["order"] <= last_order]
-            if skipped:
-                self.receipt.return_signals_after(skipped, self.history)
-                names = list_steps([record["name"] for record in skipped])
-                hint = "deploy code that calls them, and retry the job"
-                raise ValueError(f"the handler has not reached the steps {names}, which have received signals; {hint}")
+    def _note_unreceived(self) -> None:
+        steps = (step for _, step in self.calls.values() if step.type in ("run", "children") and step is not self.origin_step)
+        self.unreceived = dict.fromkeys(step.name for step in steps if step.status != "abandoned")
 
-            children = [step for _, step in self.calls.values() if step.type == "children" and step.order == math.inf]
-
-        if stopped := [step.name for step in children if step.record is None or not step.options.compensation]:
-            log.warning("job %s continues, which cancels the unfinished children of %s", self.task.id, list_steps(stopped))
-        # The cluster names only the children that it knows.
-        if unsent := [step.name for step in children if step.record is None]:
-            self.task.log_always(f"continuing as a new job drops the children of the steps {list_steps(unsent)}")
-
-    def _receives_final_cause(self, call: Call) -> bool:
-        """A compensation must still run, unless its own code may have used up the job's attempts."""
-        if self._final_cause is None:
-            return False
-        is_canceled = self._final_cause["reason"] == "canceled"
-        return not all(step.options.compensation and (is_canceled or step.type != "run") for step in call.live)
-
-    def _postpone_call(self, call: Call) -> bool:
-        """Returns whether the call must wait for other steps."""
-        if self._must_hold(call):
-            self.unstarted.discard(call)
-            self.held.add(call)
-            return True
-        # Unlike a held call, an unstarted call keeps the run from suspending, and is checked at intervals.
-        return self._compensations.must_wait(call)
-
-    def _must_hold(self, call: Call) -> bool:
-        if call.is_final:
-            return self._catch_up.is_behind
-        if not all(step.options.compensation for step in call.live):
-            return self._catch_up.awaits_cause
-        # These children might still do the work that the compensation would undo.
-        others = (step for other, step in self.calls.values() if not (other.is_final or step.options.compensation))
-        return any(step.type == "children" and step.order == math.inf for step in others)
-
-    def _review_held_calls(self) -> None:
-        """Lets `advance` decide again."""
-        if self.held and not self._catch_up.is_behind:
-            self._release(self.held)
-
-    def _release(self, calls: set[Call]) -> None:
-        self.unstarted |= calls
-        self.held = self.held - calls
-        self.notify()
+    def _note_call(self, call: Call, step: Step) -> None:
+        if step.signal is not None and step.status == "waiting":
+            self._listeners[step.signal] = call
+        if step.undo is not None and (step.name in self.history.steps or step.name in self.position.started):
+            self.undos[step.name] = step
+            if step.must_declare_undo:
+                self.outbox.late_undos.append(step.name)
 
     def _prepare_start(self, call: Call) -> bool:
         """Returns whether the code of the call's due steps can start now."""
@@ -427,7 +426,21 @@ class RunState(RunRules):
                 self.outbox.flush_abandonments()
                 self.outbox.add(step.with_outcome({"error": cause.get("error") or cause["reason"], "reason": cause["reason"]}))
             elif step.type != "run" and step.record is None:
-                self.outbox.defer(step)
+                self._open_wait(call, step)
+
+    def _open_wait(self, call: Call, step: Step) -> None:
+        cause = SUBMISSION if self.task.has_submitted else None
+        if step.signal is not None:
+            other = self._listeners.get(step.signal, call)
+            self._listeners[step.signal] = call
+            if other is not call and self.is_open(other) and not other.is_ready:
+                cause = f"another wait for the signal {step.signal!r} is still open, and would take it; use `task.race`"
+
+        if cause is None:
+            self.end_replay()
+            self.outbox.defer(step)
+        else:
+            self.fail(f"cannot run step {step.name!r}: {cause}")
 
     def _note_record(self, step: Step) -> None:
         if step.status == "waiting":
@@ -449,7 +462,7 @@ class RunState(RunRules):
         self.ready.discard(call)
 
         # The end of a run abandons nothing, because the next run continues with these steps.
-        is_alive = not (self.is_over or self.must_stop)
+        is_alive = not (self.is_over or self.must_stop or self.is_undoing)
         for step in call.steps:
             del self.calls[step.name]
             self.open_waits.discard(step)
@@ -462,8 +475,6 @@ class RunState(RunRules):
             self._stop_code(step)
             if is_alive and step.status != "abandoned" and step.order >= 0:
                 self.outbox.abandon(step, step.with_outcome({"abandoned": True, "wall_ms": _ms(now() - call.called_at)}))
-
-        self._review_held_calls()
 
     def _stop_code(self, step: Step) -> None:
         if step in self.executing and self.settle(step):

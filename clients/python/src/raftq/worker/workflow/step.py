@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from ..._results import JobResult
 from ..._wire.request import Fields, to_json
-from ...errors import StepCanceled, StepFailed, StepTimedOut
+from ...errors import StepFailed, StepTimedOut
 
 if TYPE_CHECKING:
     from ..stop_state import StopCause
@@ -23,11 +23,10 @@ BYTES_PER_CALL = 4 << 20
 
 
 class StepOptions(NamedTuple):
-    """The limits of a `run` step that replace those of its job, and whether the step undoes earlier work."""
+    """The limits of a `run` step that replace those of its job."""
 
     timeout_s: float | None = None
     retries: int | None = None
-    compensation: bool = False
 
 
 class Step:
@@ -41,6 +40,8 @@ class Step:
         #: The step as a lease call sends it.
         self.encoded = b""
         self.children = 0
+        #: Whether the handler expects the result of its only child instead of a list.
+        self.is_single = False
         #: Converts the stored result. A `children` step has one function per child.
 
         self.rebuild: Sequence[Rebuild] = ()
@@ -72,6 +73,11 @@ class Step:
         self.failures = 0
         self.due_at: float | None = None
 
+        #: The undo with the step's arguments, and whether the cluster has yet to store that there is one.
+        self.undo: Callable[..., Any] | None = None
+        self.undo_takes_result = False
+        self.must_declare_undo = False
+
     @property
     def order(self) -> float:
         """The position of the step's outcome among all outcomes, or infinity if the step has none."""
@@ -81,11 +87,6 @@ class Step:
     @property
     def status(self) -> str | None:
         return (self.record or {}).get("status")
-
-    @property
-    def is_canceled(self) -> bool:
-        """Whether the step's outcome is the cancellation of its job."""
-        return (self.record or {}).get("reason") == "canceled"
 
     @property
     def deadline(self) -> float:
@@ -112,22 +113,16 @@ class Step:
             return StepTimedOut(
                 self.name, f"the signal {record.get('signal', self.name)!r} did not arrive in time", timed_out=True
             )
-        if record["status"] == "abandoned":
-            return StepFailed(self.name, "an earlier run gave up on it, but this run did not", reason="abandoned")
 
         children = self.child_results()
         failed = [child for child in children if child.status != "success"]
-        if self.is_canceled or not failed:
+        if record.get("reason") == "canceled" or not failed:
             details: Fields = {name: record.get(name) for name in ("error_type", "reason", "data")}
-            return self._error_class(details["reason"])(self.name, record.get("error", ""), **details)
+            # A final run can fail a wait with the job's time limit, which must not look like the wait's own timeout.
+            error_class = StepTimedOut if details["reason"] == "time" and self.type == "run" else StepFailed
+            return error_class(self.name, record.get("error", ""), **details)
         error = f"{len(failed)} of its {len(children)} children did not succeed; {failed[0].describe()}"
         return StepFailed(self.name, error, children=children)
-
-    def _error_class(self, reason: str | None) -> type[StepFailed]:
-        if self.is_canceled:
-            return StepCanceled
-        # A final run can fail a wait with the job's time limit, which must not look like the wait's own timeout.
-        return StepTimedOut if reason == "time" and self.type == "run" else StepFailed
 
 
 def count_for_call(steps: Sequence[Step]) -> int:

@@ -123,7 +123,7 @@ def _recorded_error(run: RunState, step: Step, error: Exception) -> Fields:
     if error.data is None:
         return outcome
 
-    # The step must get its outcome even without the data, or the handler could not compensate.
+    # The step must get its outcome even without the data, or the handler could not react to the failure.
     try:
         problem = excess_of(error.data, len(to_json(error.data)), DATA_BYTES_MAX)
     except (TypeError, ValueError, OverflowError, RecursionError) as cause:

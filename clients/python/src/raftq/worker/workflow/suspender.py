@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -14,6 +13,7 @@ from ..._transport.clock import now
 from ...errors import Error
 from ..task import Interrupted
 from .call import Call
+from .divergence import skipped
 from .methods import Suspended
 from .pending_work import application_threads
 from .step import Step, encode_call
@@ -38,25 +38,22 @@ class Suspender:
         #: Whether another job needs this run's slot.
         self.is_contended = False
         self._is_following = False
-        #: After the suspension of a handler that seemed idle, the threads that were assumed not to belong to it.
+        #: After a suspension, the threads that were assumed not to work for the handler.
         self._other_threads: set[threading.Thread] = set()
 
-    def consider(self, has_pending_work: Callable[[], bool], *, can_linger: bool = True) -> float:
-        """Ends the run if that is due, and returns the seconds until the next check. The caller holds the run's lock."""
+    def consider(self, *, can_wait: bool = True) -> float:
+        """Ends the run if that is due, and returns the seconds until the next check. The caller holds the run's lock.
+
+        A caller that blocks an event loop cannot wait, because that keeps the handler's other work from running.
+        """
         run = self._run
         if not run.outbox.is_busy and (run.task.is_lost or now() >= run.task.stop.interrupt_at):
             run.end(Interrupted())
         is_blocked = not (run.is_over or run.is_busy or run.can_proceed)
-        if is_blocked and run.is_catching_up:
-            if now() < run.pending_work_deadline and not run.task.link.is_stopping() and has_pending_work():
-                is_blocked = False
-            elif run.resolve_held_calls():
-                return 0
-
-        linger_s = self._linger_s if is_blocked and can_linger else 0
+        linger_s = self._linger_s if is_blocked and can_wait else 0
         if is_blocked and linger_s <= 0:
             if run.outbox.fits_suspension:
-                self._suspend(has_pending_work=has_pending_work())
+                self._suspend(can_wait=can_wait)
             else:
                 run.outbox.flush()
         self.keep_running()
@@ -79,6 +76,8 @@ class Suspender:
             if threading.current_thread() not in self._other_threads:
                 return
             self._other_threads.clear()
+            if run.has_dropped_work:
+                run.scope.trust_threads()
             run.resumes = True
             if not run.outbox.has_suspension:
                 return
@@ -89,26 +88,38 @@ class Suspender:
         except Error as error:
             log.warning("cannot resume job %s for a step that was called after its suspension: %s", run.task.id, error)
 
-    def _suspend(self, *, has_pending_work: bool) -> None:
+    def _suspend(self, *, can_wait: bool) -> None:
         run = self._run
+        has_pending_work = (run.is_behind or not run.is_undoing) and run.scope.has_pending_work()
         # Waiting for pending work could outlast a stopping worker's grace period, so another worker repeats that work.
         if run.task.is_recalled or (has_pending_work and run.task.link.is_stopping()):
             run.hand_back()
             return
 
-        run.suspend_unless(has_pending_work=has_pending_work)
-        if not run.is_over:
-            run.slot.offer(is_contended=self.is_contended or run.task.link.has_backlog())
-        if run.is_over:
+        can_wait &= has_pending_work
+        keeps_slot = can_wait and not run.slot.offer() and (self.is_contended or run.task.link.has_backlog())
+        if can_wait and now() < run.pending_work_deadline:
+            return
+
+        if run.is_behind or run.is_undoing:
+            run.end(skipped(run.position.missing))
+        elif not (has_pending_work and (work := run.scope.known_work())):
+            run.has_dropped_work = has_pending_work
+            own, *branches = run.scope.threads
+            self._other_threads = set(application_threads()).difference(branches).union(run.scope.active_threads) - {own}
+            run.end(Suspended())
             run.note_idle()
-        if run.is_over and not run.has_dropped_work:
-            self._other_threads = set(application_threads()).difference(run.scope.threads)
+        elif keeps_slot or not can_wait or now() >= run.last_moment:
+            cause = "another job needs its slot" if keeps_slot else "its time is up" if can_wait else "it blocks the event loop"
+            hint = "move that work into a step, or use `task.race` or the timeout of the wait"
+            run.fail(f"cannot suspend the workflow, although {cause}: that would drop {work}, which is outside steps; {hint}")
 
     @property
     def _linger_s(self) -> float:
         run = self._run
         link = run.task.link
-        if self.is_contended or run.task.is_recalled or link.is_stopping() or link.has_backlog():
+        is_urgent = self.is_contended or run.task.is_recalled or link.is_stopping() or link.has_backlog()
+        if is_urgent or run.is_behind or run.is_undoing:
             return 0
         if all(step.status == "abandoned" or _is_long_sleep(call, step) for call, step in run.calls.values()):
             return 0

@@ -52,7 +52,7 @@ class WorkerLink:
         self.histories = HistoryCache(history_cache_mb * (1 << 20))
 
         self.slot_lender = SlotLender()
-        #: The IDs of the jobs whose latest run had to drop its pending work for other jobs.
+        #: The IDs of the jobs whose latest run got no slot back for its next step.
         self.displaced_jobs: deque[int] = deque(maxlen=DISPLACED_JOBS_MAX)
 
         self.is_stopping: Callable[[], bool] = lambda: False

@@ -1,0 +1,82 @@
+"""Runs the undos that the replay of an undo run has supplied, newest first."""
+
+from __future__ import annotations
+
+import inspect
+import math
+from collections.abc import Awaitable, Callable
+from typing import TYPE_CHECKING, Any
+
+from ..._transport.clock import now
+from ...errors import ApiError
+from ..task import Fail, Interrupted, _ms
+from .divergence import Diverged, list_steps
+from .methods import Suspended, Undone
+from .rejection import INVALID_STEP, outcome_of_rejection
+from .step import Step, encode_call
+
+if TYPE_CHECKING:
+    from .state import RunState
+
+Await = Callable[[Awaitable[Any]], Any]
+
+
+def find_missing(run: RunState, stop: BaseException | None) -> Diverged | None:
+    """Names the steps whose undos the handler has not supplied. `stop` is what has ended its replay."""
+    known = {"pending": run.undos, "unknown": run.names}
+    missing = [name for name, step in run.history.steps.items() if step.undo in known and name not in known[step.undo]]
+    if not missing:
+        return None
+    cause = f"the handler has supplied no undo for the steps {list_steps(missing)}"
+    detail = f" (its replay ended with {stop!r:.300})" if isinstance(stop, Exception) else ""
+    return Diverged(missing, cause + detail, "deploy code that calls them with `undo`, or use `raftq cancel --force`")
+
+
+def run_all(run: RunState, wait: Await) -> BaseException:
+    """Returns the outcome of the run. The outbox has stopped with the replay, so this function sends its own calls."""
+    stored = run.history.steps
+    due = [step for name, step in run.undos.items() if name not in stored or stored[name].undo != "done"]
+    due.sort(key=lambda step: stored[step.name].position if step.name in stored else math.inf)
+    fields = {"since": run.history.version, "reached": len(stored), "receipt": run.receipt.fields()}
+
+    def record(steps: list[Step], undos: list[str]) -> None:
+        result = run.task.record(encode_call("record", steps, {**fields, "undos": undos}))
+        if not result["ok"]:
+            raise outcome_of_rejection(ApiError.of(result["error"]))
+        fields["since"] = result["steps"].get("version") or fields["since"]
+        run.task.claimed["job"]["failures"] = result.get("failures", run.task.failures)
+
+    try:
+        if run.outbox.late_undos:
+            record([], run.outbox.late_undos)
+        for count, step in enumerate(reversed(due), 1):
+            if run.must_stop or run.task.link.is_stopping() or not run.slot.take(can_wait=False):
+                run.resumes = True
+                return Interrupted() if run.must_stop else Suspended()
+            fields["reached"] = len(stored) + count
+            record([_execute(run, step, wait)], [])
+    except Exception as error:  # noqa: BLE001  Any error fails the attempt.
+        return Interrupted() if run.must_stop else error
+    return Undone()
+
+
+def _execute(run: RunState, step: Step, wait: Await) -> Step:
+    undo = Step(f"undo({step.name})", "run", None)
+    started_at = now()
+    arguments = {"result": run.value_of(step) if step.status == "success" else None} if step.undo_takes_result else {}
+    try:
+        with run.inside(undo):
+            result = step.undo(**arguments) if step.undo else None
+            if inspect.isawaitable(result):
+                wait(result)
+    except Suspended:
+        undo.has_nested_step = True
+    except SystemExit as error:
+        raise run.as_step_error(error) from error
+
+    if undo.has_nested_step:
+        raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: its undo calls a step; use plain code there", retryable=False)
+    if run.may_have_stopped_partway:
+        raise Interrupted
+    undo.encode({"wall_ms": _ms(now() - started_at)})
+    return undo
