@@ -2,7 +2,6 @@ package raftq
 
 import (
 	"context"
-	"fmt"
 	"time"
 )
 
@@ -15,8 +14,8 @@ const patienceLifetime = 24 * time.Hour
 // signal, so a run guards against it twice. If its calls suggest a branch, it is in doubt, and waits for a bounded time
 // before it suspends. If a branch calls a step after the suspension anyway, the handler runs again with more patience.
 type branchState struct {
-	// handlerDone identifies the handler's own context, as opposed to one that the handler can cancel.
-	handlerDone <-chan struct{}
+	// handlerScope is the handler's own context, as opposed to one that the handler can cancel.
+	handlerScope context.Context
 	// hasActiveBranch means that a branch has used a step since the handler's own goroutine last called one.
 	hasActiveBranch bool
 	// suspendedAt is zero unless the job waits, and a late call should therefore resume it.
@@ -58,28 +57,24 @@ func (r *workflowRun) isInDoubt() bool {
 	}
 	for c := range r.undecided {
 		// A handler usually cancels a derived context when it returns, which would stop a branch before its step.
-		if c.caller == callerBranch || c.ctx.Done() != r.handlerDone {
+		if c.caller == callerBranch || c.ctx.Done() != r.handlerScope.Done() {
 			return true
 		}
 	}
 	return false
 }
 
-func (r *workflowRun) doubtPeriod() time.Duration {
-	return max(r.patience, r.attempt.session.config.PendingWorkTimeout)
+// hasOwnDeadline reports whether the handler has limited a call with a timer, which a suspension would drop.
+func (r *workflowRun) hasOwnDeadline() bool {
+	inherited, _ := r.handlerScope.Deadline()
+	return r.hasUndecidedStep(func(s *step, _ *storedStep) bool {
+		deadline, found := s.call.ctx.Deadline()
+		return found && !deadline.Equal(inherited)
+	})
 }
 
-// provideForBranches prepares a suspension, after which the job waits.
-func (r *workflowRun) provideForBranches() {
-	r.suspendedAt = time.Now()
-	if !r.isInDoubt() {
-		// An unknown branch must be able to finish its work and reveal itself.
-		r.keepsContext = true
-		return
-	}
-	r.suspensionNotice = fmt.Sprintf("raftq: suspending after %s without a new step; if a goroutine is still working "+
-		"outside steps, move that work into a step, or it starts over when the job resumes",
-		time.Since(r.quietSince).Round(time.Second/10))
+func (r *workflowRun) doubtPeriod() time.Duration {
+	return max(r.patience, r.attempt.session.config.PendingWorkTimeout)
 }
 
 // noteLateCall ignores a call that is probably a reaction to ErrSuspended.

@@ -27,6 +27,7 @@ type claimRequest struct {
 	StartRerunnable bool           `json:"start_rerunnable,omitempty"`
 	Steps           bool           `json:"steps"`
 	StepOutcomes    bool           `json:"step_outcomes"`
+	Undo            bool           `json:"undo"`
 }
 
 type workerIdentity struct {
@@ -66,7 +67,7 @@ type grant struct {
 func newClaimRequest(config WorkerConfig, handlers map[string]HandlerFunc) claimRequest {
 	claim := claimRequest{
 		Worker: workerIdentity{ID: config.ID, Host: hostname(), PID: os.Getpid()}, Queues: config.Queues,
-		Steps: true, StepOutcomes: true,
+		Steps: true, StepOutcomes: true, Undo: true,
 	}
 	for kind := range handlers {
 		claim.Kinds = append(claim.Kinds, kind)

@@ -48,7 +48,7 @@ func TestWorkflow_ConcurrentBranches_AllProgressBeforeTheSuspension(t *testing.T
 
 	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		if err := inGroup(ctx, branches...); err != nil {
-			return log.step(ctx, "compensation", nil)
+			return log.step(ctx, "fallback", nil)
 		}
 		return "done", nil
 	})
@@ -134,22 +134,4 @@ func TestRetry_FailureAmongConcurrentSteps_RunsTheFailedAndCanceledStepsAgain(t 
 
 	assertIs(t, e.client.Retry(e.ctx, job.ID), nil)
 	assertEqual(t, must(job.Wait(e.ctx)), "done")
-}
-
-func TestReplay_AddedRemovedAndReorderedSteps_Continues(t *testing.T) {
-	t.Parallel()
-	e := onNode(t)
-	var log stepLog
-	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-		for _, name := range strings.Fields([]string{"a b c d", "d new b"}[task.Attempt-1]) {
-			_, _ = log.step(ctx, name, nil)
-		}
-		if task.Attempt == 1 {
-			return "", raftq.Snooze(0)
-		}
-		return "done", nil
-	})
-
-	assertEqual(t, must(e.submitFlow("").Wait(e.ctx)), "done")
-	assertEqual(t, log.String(), "a b c d new")
 }

@@ -252,6 +252,12 @@ func (c *Client) RetryFrom(ctx context.Context, id int64, step string) error {
 	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/retry", id), map[string]string{"from_step": step}, nil)
 }
 
+// AcceptCode continues a workflow that has diverged with the workers' current code, which then need not repeat the stored
+// steps. Steps that the code has added or renamed will run.
+func (c *Client) AcceptCode(ctx context.Context, id int64) error {
+	return c.Do(ctx, http.MethodPost, fmt.Sprintf("/v1/jobs/%d/retry", id), map[string]bool{"accept_code": true}, nil)
+}
+
 // Delete deletes a job, unless a worker holds it.
 func (c *Client) Delete(ctx context.Context, id int64) error {
 	return c.Do(ctx, http.MethodDelete, fmt.Sprintf("/v1/jobs/%d", id), nil, nil)

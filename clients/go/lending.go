@@ -88,6 +88,6 @@ func (r *workflowRun) awaitSlot() {
 		return
 	}
 
-	r.newWaits, r.mustResume = nil, true
-	r.end(ErrSuspended, leaseCall{})
+	r.newWaits = nil
+	r.requeue()
 }

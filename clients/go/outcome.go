@@ -15,7 +15,7 @@ const maxDelay = 3660 * 24 * time.Hour
 // The reasons of failures that the client tells apart.
 const (
 	reasonTime          = "time"
-	reasonCanceled      = "canceled"
+	reasonInvalidStep   = "invalid_step"
 	reasonInvalidResult = "invalid_result"
 )
 
@@ -118,8 +118,6 @@ type leaseCall struct {
 	Steps       []stepSpec `json:"steps,omitempty"`
 	FailedSteps []string   `json:"failed_steps,omitempty"`
 	workflowFields
-	// isStepError means that the handler has passed on the error of a step.
-	isStepError bool
 }
 
 type delayLimit struct {
@@ -195,8 +193,8 @@ func outcomeCall(ctx context.Context, result any, err error) leaseCall {
 		return leaseCall{Action: "finish", Outcome: "success", Result: encoded}
 	case isPermanent(ctx, err):
 		call := permanentFailureCall(err)
-		call.isStepError = errors.As(err, &stepErr)
-		if call.isStepError && stepErr.Reason == reasonTime {
+		call.StepFailed = errors.As(err, &stepErr)
+		if call.StepFailed && stepErr.Reason == reasonTime {
 			call.FailReason = reasonTime
 		}
 		return call

@@ -102,6 +102,9 @@ func (c *Client) sendUniqueSignal(ctx context.Context, body uniqueSignal) (Submi
 
 func (c *Client) postSignal(ctx context.Context, path string, body any) (signalResponse, error) {
 	var response signalResponse
+	if err := checkSubmission(ctx, "send a signal"); err != nil {
+		return response, err
+	}
 	err := c.Do(ctx, http.MethodPost, path, body, &response)
 	if err == nil && response.State == StateFailed {
 		recipient := cmp.Or(response.ID, response.Job.ID)

@@ -3,22 +3,20 @@ package raftq
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 )
 
 var (
-	// ErrSuspended is the error of a step after the job has decided to wait without a slot, or to continue on another worker.
-	// Return it from the handler. The handler then runs again from the top.
+	// ErrSuspended is the error of a step after the job has decided to wait without a slot, to continue on another worker,
+	// or to undo its steps. Return it from the handler. The handler then runs again from the top.
 	ErrSuspended = errors.New("raftq: the job is suspended")
 	// ErrStepTimedOut is the cause with which a function's context ends at its [StepTimeLimit]. It wraps
 	// [context.DeadlineExceeded]. It also matches the [*StepError] of an expired time limit or [WaitFor] timeout.
 	ErrStepTimedOut = fmt.Errorf("raftq: the step exceeded its time limit: %w", context.DeadlineExceeded)
-	// ErrStepCanceled matches the [*StepError] through which a handler receives its job's cancellation. See
-	// [CompensateOnCancel].
-	ErrStepCanceled = errors.New("raftq: the step failed because the job was canceled")
 )
 
 // A Child describes a job with the result type R, for [All]. [Kind.Child] builds a Child from a typed payload. To mix kinds
@@ -33,13 +31,13 @@ type WaitOptions struct {
 	Signal string
 }
 
-// A StepOption configures a step in [StepWith] or [StepCase].
+// A StepOption configures a step in [StepWith], [AllWith], [StepCase] or [AllCase].
 type StepOption func(*stepOptions)
 
 type stepOptions struct {
-	timeLimit      time.Duration
-	retries        *int
-	isCompensation bool
+	timeLimit time.Duration
+	retries   *int
+	undo      func(context.Context, *storedStep) error
 }
 
 // A Case describes one step of a [Race], and where to store the step's result if it wins. A nil target discards the result.
@@ -59,13 +57,35 @@ func StepTimeLimit(limit time.Duration) StepOption {
 // retries, so a step with zero retries runs at most once.
 func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries = &count } }
 
-// StepCompensation marks a step that undoes earlier steps. The step never receives a cancellation, and only a forced
-// cancellation interrupts it.
-func StepCompensation() StepOption { return func(o *stepOptions) { o.isCompensation = true } }
+// Undo declares the function that undoes a step. After a cancellation, or after the handler has returned a [*StepError],
+// the undos of all started steps run in reverse order, as durable steps.
+//
+// R is the step's result type, which is a slice for [AllWith]. The result is nil if the step has not succeeded, and may
+// then have had all, part or none of its effect.
+func Undo[R any](function func(ctx context.Context, result *R) error) StepOption {
+	return func(o *stepOptions) {
+		o.undo = func(ctx context.Context, stored *storedStep) error {
+			if stored.Status != stepSuccess {
+				return function(ctx, nil)
+			}
+			result := new(R)
+			if err := decodeInto(result)(stored); err != nil {
+				return Permanent(fmt.Errorf("cannot decode the step's result: %w", err))
+			}
+			return function(ctx, result)
+		}
+	}
+}
 
-// AsCompensation returns a context in which every step is a [StepCompensation], including [All], [Sleep] and [WaitFor].
-func AsCompensation(ctx context.Context) context.Context {
-	return context.WithValue(ctx, compensationKey{}, true)
+// Changed reports whether the workflow takes the new path of a code change. It is false for a workflow that has already
+// passed this point, and gives the same answer in every run. See [Step] for the errors.
+func Changed(ctx context.Context, name string) (bool, error) {
+	r, err := runOf(ctx, fmt.Sprintf("check the change %q", name))
+	if err != nil {
+		return false, err
+	}
+	answer, _ := r.changes.LoadOrStore(name, sync.OnceValues(func() (bool, error) { return r.decideChange(ctx, name) }))
+	return answer.(func() (bool, error))()
 }
 
 // Step runs a function, stores its result under a name, and returns the result as decoded from JSON. In later runs of the
@@ -91,8 +111,13 @@ func StepWith[R any](ctx context.Context, name string, function func(ctx context
 // All submits child jobs, waits until each child has succeeded, failed or been canceled, and returns their results in
 // order. If any child did not succeed, the error is a [*StepError]. See [Step] for the other errors.
 func All[R any](ctx context.Context, name string, children ...Child[R]) ([]R, error) {
+	return AllWith(ctx, name, children)
+}
+
+// AllWith is like [All], and accepts an [Undo].
+func AllWith[R any](ctx context.Context, name string, children []Child[R], options ...StepOption) ([]R, error) {
 	var results []R
-	_, err := Race(ctx, AllCase(name, children, &results))
+	_, err := Race(ctx, AllCase(name, children, &results, options...))
 	return results, err
 }
 
@@ -144,59 +169,39 @@ func Race(ctx context.Context, cases ...Case) (winner string, err error) {
 		steps[index] = &c.step
 	}
 
-	winningStep, stored, err := r.callSteps(ctx, steps)
-	for index, s := range steps {
-		if s != winningStep {
-			continue
-		}
-		if err == nil {
-			if decodeErr := cases[index].decode(stored); decodeErr != nil {
-				// Every retry would read the same value.
-				err = r.fail(Permanent(fmt.Errorf("cannot decode the result of step %q: %w", s.Name, decodeErr)))
-			}
-		}
-		return s.Name, err
+	s, stored, err := r.callSteps(ctx, steps)
+	if s == nil {
+		return "", err
 	}
-	return "", err
+	if err == nil {
+		if err = cases[slices.Index(steps, s)].decode(stored); err != nil {
+			// Every retry would read the same value.
+			err = r.fail(Permanent(fmt.Errorf("cannot decode the result of step %q: %w", s.Name, err)))
+		}
+	}
+	return s.Name, err
 }
 
 // StepCase describes a [Step] for a [Race].
 func StepCase[R any](name string, function func(ctx context.Context) (R, error), result *R, options ...StepOption) Case {
-	c := Case{step: step{stepSpec: stepSpec{Name: name, Type: stepRun}}, decode: decodeInto(result)}
+	c := newCase(stepSpec{Name: name, Type: stepRun}, result, options...)
 	c.step.function = func(ctx context.Context) (any, error) { return function(ctx) }
-	for _, option := range options {
-		option(&c.step.stepOptions)
-	}
 	return c
 }
 
 // AllCase describes an [All] step with at least one child, for a [Race].
-func AllCase[R any](name string, children []Child[R], results *[]R) Case {
-	c := Case{step: step{stepSpec: stepSpec{Name: name, Type: stepChildren}}}
+func AllCase[R any](name string, children []Child[R], results *[]R, options ...StepOption) Case {
+	c := newCase(stepSpec{Name: name, Type: stepChildren}, results, options...)
 	for _, child := range children {
 		c.step.children = append(c.step.children, child.Spec)
 	}
-
-	c.decode = func(stored *storedStep) error {
-		if results == nil {
-			return nil
-		}
-		values := make([]R, len(stored.results))
-		for index, child := range stored.results {
-			if err := decodeJSON(child.value, &values[index]); err != nil {
-				return err
-			}
-		}
-		*results = values
-		return nil
-	}
+	c.step.Digest = digestOf(c.step.children)
 	return c
 }
 
 // SleepCase describes a [Sleep] for a [Race].
 func SleepCase(name string, duration time.Duration) Case {
-	spec := stepSpec{Name: name, Type: stepSleep, Ms: delayMillis(duration)}
-	return Case{step: step{stepSpec: spec}, decode: decodeInto[json.RawMessage](nil)}
+	return newCase[any](stepSpec{Name: name, Type: stepSleep, Ms: delayMillis(duration)}, nil)
 }
 
 // WaitCase describes a [WaitFor] step for a [Race].
@@ -205,19 +210,15 @@ func WaitCase[V any](name string, options WaitOptions, value *V) Case {
 	if options.Timeout != 0 {
 		spec.TimeoutMs = delayMillis(options.Timeout)
 	}
-	return Case{step: step{stepSpec: spec}, decode: decodeInto(value)}
+	return newCase(spec, value)
 }
 
-// CompensateOnCancel makes a cancellation give the job a final run, in which the unfinished step returns a [*StepError] that
-// matches [ErrStepCanceled]. The handler can then run further steps, and the job ends as canceled. Call it before the first
-// step. See [Step] for the errors.
-func CompensateOnCancel(ctx context.Context) error {
-	r, err := runOf(ctx, "compensate on cancellation")
-	if err != nil {
-		return err
+func newCase[T any](spec stepSpec, target *T, options ...StepOption) Case {
+	c := Case{step: step{stepSpec: spec}, decode: decodeInto(target)}
+	for _, option := range options {
+		option(&c.step.stepOptions)
 	}
-	r.update(func() { r.compensates = true })
-	return nil
+	return c
 }
 
 func decodeInto[T any](target *T) func(*storedStep) error {
@@ -225,6 +226,6 @@ func decodeInto[T any](target *T) func(*storedStep) error {
 		if target == nil {
 			return nil
 		}
-		return decodeJSON(stored.Result, target)
+		return decodeJSON(stored.value(), target)
 	}
 }

@@ -1,9 +1,6 @@
 package raftq
 
-import (
-	"slices"
-	"time"
-)
+import "time"
 
 // A stepBackoff describes a step whose error has ended an earlier attempt. The job can resume for another step before
 // this one is due.
@@ -89,6 +86,5 @@ func (r *workflowRun) stepsInBackoff() []string {
 			}
 		}
 	}
-	slices.Sort(names)
 	return names
 }

@@ -8,9 +8,6 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
-	"strings"
-	"unicode"
-	"unicode/utf8"
 )
 
 // The reasons of an abandonment.
@@ -20,12 +17,12 @@ const (
 	abandonedByDeadline = "deadline"
 )
 
-// The context keys for the handler's *workflowRun, for the name of the step whose function received the context, and for
-// the mark of [AsCompensation].
+// The context keys for the *workflowRun, for the same run inside the middleware, and for the name of the step whose function
+// received the context.
 type (
 	workflowRunKey   struct{}
+	handlerRunKey    struct{}
 	enclosingStepKey struct{}
-	compensationKey  struct{}
 )
 
 // A stepCall is one call by the handler: a single step, or the steps of a race. It ends with the first outcome among them.
@@ -36,15 +33,12 @@ type stepCall struct {
 	caller callerKind
 	// stored is the outcome to return, and is nil until the call is decided.
 	stored *storedStep
-	// position is the place of stored in the order of delivery.
-	position int
 	// turn receives a value when the call can start its steps or return its outcome.
 	turn    chan struct{}
 	hasTurn bool
 	// wake receives a value when one of the steps has changed its phase.
-	wake chan struct{}
-	// isReleased means that the call is no longer held.
-	isReleased bool
+	wake        chan struct{}
+	hasReturned bool
 }
 
 func runOf(ctx context.Context, action string) (*workflowRun, error) {
@@ -60,19 +54,22 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 	c := &stepCall{ctx: ctx, run: r, steps: steps, caller: currentCaller(), turn: make(chan struct{}, 1), wake: make(chan struct{}, 1)}
 	r.mu.Lock()
 	defer r.unlock()
+	defer func() { c.hasReturned = true }()
 	if r.hasEnded() {
 		r.noteLateCall(c)
 		return nil, nil, r.endCause
 	}
 
 	for _, s := range steps {
-		s.isCompensation = s.isCompensation || ctx.Value(compensationKey{}) != nil
 		if err := c.check(s); err != nil {
-			r.end(err, permanentFailureCall(err))
-			return nil, nil, err
+			return nil, nil, r.refuse(err)
+		}
+		if difference := s.differenceFrom(r.history.steps[s.Name]); difference != "" {
+			r.diverge(difference, map[string]bool{s.Name: true})
+			return nil, nil, r.endCause
 		}
 		s.call, r.steps[s.Name] = c, s
-		r.noteCalled(s.Name)
+		r.noteCalled(s)
 	}
 	if !c.decide() && ctx.Err() != nil {
 		return nil, nil, c.giveUp()
@@ -87,7 +84,7 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 	r.noteActivity()
 
 	if steps[0].isEmptyList() {
-		return steps[0], &storedStep{}, nil
+		return steps[0], &storedStep{Type: stepChildren}, nil
 	}
 	if c.stored == nil {
 		c.begin()
@@ -101,36 +98,6 @@ func (r *workflowRun) callSteps(ctx context.Context, steps []*step) (*step, *sto
 }
 
 // The remaining methods require the run's mutex.
-
-func (c *stepCall) check(s *step) error {
-	r := c.run
-	enclosing, isNested := c.ctx.Value(enclosingStepKey{}).(string)
-	stored := r.history.steps[s.Name]
-
-	switch {
-	case s.Name == "" || len(s.Name) > maxStepNameBytes || !utf8.ValidString(s.Name) || strings.ContainsFunc(s.Name, unicode.IsControl):
-		return fmt.Errorf("cannot use the step name %q: expected 1 to %d bytes of printable text", s.Name, maxStepNameBytes)
-	case isNested:
-		return fmt.Errorf("cannot run step %q inside step %q; call it from the handler", s.Name, enclosing)
-	case c.caller == callerStep:
-		// A function can ignore its own context and use the handler's.
-		return fmt.Errorf("cannot run step %q inside another step; call it from the handler", s.Name)
-	case r.steps[s.Name] != nil:
-		return fmt.Errorf("cannot use the step name %q twice in one run; in a loop, put the index in the name", s.Name)
-	case len(s.children) > maxChildrenPerCall:
-		return fmt.Errorf("cannot submit %d children in step %q: the limit is %d; use several steps", len(s.children), s.Name, maxChildrenPerCall)
-	case s.isEmptyList() && len(c.steps) > 1:
-		return fmt.Errorf("cannot race step %q: it has no children; leave it out of the race", s.Name)
-	case s.timeLimit < 0 || s.retries != nil && *s.retries < 0:
-		return fmt.Errorf("cannot run step %q: its time limit or its retries are negative", s.Name)
-	case stored != nil && stored.Type != s.Type:
-		return fmt.Errorf("cannot replay step %q: its type changed from %s to %s; use a new name", s.Name, stored.Type, s.Type)
-	case stored != nil && stored.Children != len(s.children):
-		return fmt.Errorf("cannot replay step %q: its number of children changed from %d to %d; compute the list in a step",
-			s.Name, stored.Children, len(s.children))
-	}
-	return nil
-}
 
 // decide selects the first stored outcome, abandons the other steps, and queues the call for its turn. It returns false if
 // the call has to wait.
@@ -154,7 +121,6 @@ func (c *stepCall) decide() bool {
 	}
 
 	c.stored = cmp.Or(winner, abandoned)
-	c.position = r.positions[c.stored.Name]
 	c.close(abandonedByRace)
 	r.sequencer.add(c)
 	return true
@@ -167,7 +133,7 @@ func (c *stepCall) giveUp() error {
 		reason = abandonedByDeadline
 	}
 	c.close(reason)
-	c.markReplayed()
+	c.run.markReplayed()
 	c.run.noteActivity()
 	return c.ctx.Err()
 }
@@ -186,9 +152,7 @@ func (c *stepCall) close(reason string) {
 			continue
 		}
 
-		if stored.hasOutcome() {
-			r.sequencer.skip(r.positions[s.Name])
-		}
+		r.sequencer.skip(stored)
 		r.finished, r.newWaits = withoutStep(r.finished, s.Name), withoutStep(r.newWaits, s.Name)
 		if !s.isEmptyList() && (stored == nil || stored.Status != stepAbandoned) {
 			spec := s.outcomeSpec()
@@ -201,30 +165,27 @@ func (c *stepCall) close(reason string) {
 // begin starts the steps of an undecided call, unless the call or the run ends first.
 func (c *stepCall) begin() {
 	r := c.run
-	if c.hasNewStep() {
-		if slices.ContainsFunc(c.steps, (*step).endsReplay) {
-			r.attempt.task.endReplay()
-		}
-		if !r.sequencer.isLive {
-			// A replayed outcome can cancel this call's context, as it did in the original run.
-			r.sequencer.add(c)
-			c.awaitTurn()
-		}
+	if slices.ContainsFunc(c.steps, (*step).endsReplay) {
+		r.attempt.task.endReplay()
+	}
+	c.awaitCatchUp()
+	if !r.hasEnded() && c.stored == nil && !r.sequencer.isLive && slices.ContainsFunc(c.steps, (*step).isNew) {
+		// A replayed outcome can cancel this call's context, as it did in the original run.
+		r.sequencer.add(c)
+		c.awaitTurn()
 	}
 
-	c.awaitCatchUp()
-	c.encodeChildren()
+	c.prepare()
 	if r.hasEnded() || c.stored != nil || c.decide() || c.ctx.Err() != nil {
 		return
 	}
 
-	c.markReplayed()
+	r.markReplayed()
 	r.undecided[c] = true
 	r.releaseAbandonments()
-	r.watchForStop()
 
 	startsFunction := slices.ContainsFunc(c.steps, func(s *step) bool {
-		return s.Type == stepRun && r.history.steps[s.Name] == nil && !s.receivesFinalFailure()
+		return s.Type == stepRun && s.isNew() && r.finalRun == nil
 	})
 	if r.isRecalled() || startsFunction && r.isStopping() {
 		r.mustResume = true
@@ -236,25 +197,19 @@ func (c *stepCall) begin() {
 	}
 }
 
-func (c *stepCall) hasNewStep() bool {
-	return slices.ContainsFunc(c.steps, func(s *step) bool { return c.run.history.steps[s.Name] == nil })
-}
-
-func (c *stepCall) markReplayed() {
-	c.run.attempt.task.dropHeldUpdates()
-	for _, s := range c.steps {
-		c.run.markReplayed(s.Name)
-	}
-}
-
-// encodeChildren ends the run if it cannot encode the children of a new step.
-func (c *stepCall) encodeChildren() {
+// prepare checks the new waits and encodes their children, and ends the run if that fails.
+func (c *stepCall) prepare() {
 	r := c.run
 	for _, s := range c.steps {
 		if r.hasEnded() || c.ctx.Err() != nil || c.stored != nil {
 			return
 		}
-		if s.Type == stepChildren && r.history.steps[s.Name] == nil && !s.receivesFinalFailure() {
+		if s.Type == stepRun || !s.isNew() || r.finalRun != nil {
+			continue
+		}
+		if err := s.checkWait(); err != nil {
+			r.refuse(err)
+		} else if s.Type == stepChildren {
 			c.withoutLock(func() { s.Jobs = r.encodeJobs(context.WithValue(c.ctx, enclosingStepKey{}, s.Name), s) })
 		}
 	}
@@ -296,7 +251,7 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	r.sequencer.noteDelivery(c.caller)
 	r.hasActiveBranch = r.hasActiveBranch || c.caller == callerBranch
 	r.noteActivity()
-	c.markReplayed()
+	r.markReplayed()
 	r.noteOutcome(c.stored)
 
 	s, stored := r.steps[c.stored.Name], c.stored
@@ -306,15 +261,11 @@ func (c *stepCall) receive() (*step, *storedStep, error) {
 	case stored.Status == stepAbandoned:
 		return nil, nil, context.Canceled
 	case !stored.hasFailed():
-		if s.isCompensation {
-			r.keepUndoneFailures()
-		}
 		return s, stored, nil
 	}
 	if s.isFailedByFinalRun && stored.Error != "" {
 		r.finalRun = nil
 	}
-	r.isCancellationUnanswered = r.isCancellationUnanswered || stored.isCancellation()
 	r.failedSteps = append(r.failedSteps, s.Name)
 	return s, nil, newStepError(stored)
 }
@@ -360,15 +311,9 @@ func (r *workflowRun) encodeJobs(ctx context.Context, s *step) []json.RawMessage
 	}()
 
 	var jobs []json.RawMessage
-	encode := func(_ context.Context, batch *Batch) ([]SubmitResult, error) {
-		jobs = make([]json.RawMessage, len(batch.Jobs))
-		for index, spec := range batch.Jobs {
-			var err error
-			if jobs[index], err = encodeSpec(spec); err != nil {
-				return nil, Permanent(err)
-			}
-		}
-		return make([]SubmitResult, len(batch.Jobs)), nil
+	encode := func(_ context.Context, batch *Batch) (_ []SubmitResult, err error) {
+		jobs, err = encodeSpecs(batch.Jobs)
+		return make([]SubmitResult, len(jobs)), Permanent(err)
 	}
 
 	_, err = r.attempt.session.client.runMiddleware(ctx, Batch{Jobs: s.children, Atomic: true}, encode)

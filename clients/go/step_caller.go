@@ -58,11 +58,8 @@ func observeHandler(next HandlerFunc) HandlerFunc {
 }
 
 func (r *workflowRun) callHandler(ctx context.Context, handler HandlerFunc, task *RawTask) (any, error) {
-	r.mu.Lock()
-	r.handlerDone = ctx.Done()
-	r.mu.Unlock()
-
-	result, err := handler(ctx, task)
+	r.update(func() { r.handlerScope = ctx })
+	result, err := handler(context.WithValue(ctx, handlerRunKey{}, r), task)
 
 	// Only middleware gets the original error. The handler must not depend on something that is unavailable in a replay.
 	var failure *StepError

@@ -9,7 +9,7 @@ import (
 )
 
 // A StepError is the stored failure of a step, and is the same in every run. The original error value is not stored. A
-// handler that returns a StepError, even wrapped, fails the job without a retry.
+// handler that returns a StepError, even wrapped, fails the job without a retry, and starts its [Undo] functions.
 type StepError struct {
 	Step string
 	// Message is the error text of a [Step], on one line.
@@ -17,7 +17,7 @@ type StepError struct {
 	// Type is the name of the original error's type, such as "net.OpError", or "error" for a plain error.
 	Type string
 	// Reason comes from [WithReason], and is otherwise "error", "panic", "time" or "invalid_result". In a final run, it
-	// tells what ended the job's attempts, such as "time", "lost_contact" or "canceled".
+	// tells what ended the job's attempts, such as "time" or "lost_contact".
 	Reason string
 	// Data is the JSON from [WithReason], or nil.
 	Data json.RawMessage
@@ -57,15 +57,9 @@ func (e *StepError) Error() string {
 		e.Step, len(failed), len(e.Children), first.JobID, cmp.Or(first.Summary, first.Message, first.Reason, string(first.Status)))
 }
 
-// Is matches [ErrStepTimedOut] and [ErrStepCanceled].
+// Is matches [ErrStepTimedOut].
 func (e *StepError) Is(target error) bool {
-	switch target {
-	case ErrStepTimedOut:
-		return e.TimedOut || e.Reason == reasonTime
-	case ErrStepCanceled:
-		return e.Reason == reasonCanceled
-	}
-	return false
+	return target == ErrStepTimedOut && (e.TimedOut || e.Reason == reasonTime)
 }
 
 // Unwrap gives [Middleware] the function's own error, if the step has failed in this run. Inside the handler, it returns nil.
@@ -84,12 +78,3 @@ func newStepError(stored *storedStep) *StepError {
 
 func (e *detailedError) Error() string { return e.err.Error() }
 func (e *detailedError) Unwrap() error { return e.err }
-
-func (e *detailedError) addTo(spec stepSpec) (stepSpec, error) {
-	spec.Reason = cmp.Or(e.reason, spec.Reason)
-	var err error
-	if e.data != nil {
-		spec.Data, err = encodeUpdate("step error's data", e.data, maxStepDataBytes)
-	}
-	return spec, err
-}

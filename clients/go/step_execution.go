@@ -33,7 +33,9 @@ type step struct {
 	stepOptions
 	function func(context.Context) (any, error)
 	children []Spec
-	call     *stepCall
+	// isInternal marks the steps of [Changed] and [Undo].
+	isInternal bool
+	call       *stepCall
 
 	phase     stepPhase
 	startedAt time.Time
@@ -43,8 +45,8 @@ type step struct {
 	result             stepResult
 	isAnnounced        bool
 	isFailedByFinalRun bool
-	// isCatchingUp marks a step that a deploy has added before the stored steps of a final run.
-	isCatchingUp bool
+	// undoneRecord is what the cluster has of a step that is being undone.
+	undoneRecord *storedStep
 }
 
 // A stepVerdict tells what to do with the result of a function.
@@ -108,7 +110,7 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 			return s.unstorable(err)
 		}
 		return &stepResult{verdict: verdictRecord, spec: spec}
-	case hasTimedOut(jobContext) || jobContext.Err() != nil || errors.As(err, new(*SnoozeError)):
+	case s.isInternal || hasTimedOut(jobContext) || jobContext.Err() != nil || errors.As(err, new(*SnoozeError)):
 		return s.endAttempt(err)
 	case ctx.Err() == context.Canceled:
 		// The handler no longer wants the step, for example because another goroutine of its group has failed.
@@ -128,7 +130,7 @@ func (s *step) judge(ctx context.Context, value any, err error) *stepResult {
 	return result
 }
 
-// unstorable fails the step permanently. A retry would repeat its effect, and failing the job would skip the compensation.
+// unstorable fails the step permanently. A retry would repeat its effect, and failing the job would skip the undos.
 func (s *step) unstorable(err error) *stepResult {
 	spec, text := s.outcomeSpec(), truncateText(err.Error())
 	spec.Error, spec.ErrorType, spec.Reason = &text, plainErrorType, reasonInvalidResult
@@ -148,44 +150,36 @@ func (s *step) timedOut() *stepResult {
 	return &stepResult{verdict: verdictRetry, spec: spec, err: err, attemptOutcome: failureCall(reasonTime, err)}
 }
 
-func (s *step) failureSpec(err error) (stepSpec, error) {
-	spec := s.outcomeSpec()
-	text := summarize(err)
-	spec.Error = &text
-	spec.ErrorType = errorType(err)
-	spec.Reason = "error"
+func (s *step) failureSpec(err error) (spec stepSpec, dataErr error) {
+	spec, text := s.outcomeSpec(), summarize(err)
+	spec.Error, spec.ErrorType, spec.Reason = &text, errorType(err), "error"
 	var detailed *detailedError
 	if errors.As(err, new(*PanicError)) {
 		spec.Reason = "panic"
 	} else if errors.As(err, &detailed) {
-		return detailed.addTo(spec)
+		spec.Reason = cmp.Or(detailed.reason, spec.Reason)
+		if detailed.data != nil {
+			spec.Data, dataErr = encodeUpdate("step error's data", detailed.data, maxStepDataBytes)
+		}
 	}
-	return spec, nil
+	return spec, dataErr
 }
 
 // The remaining methods require the run's mutex.
 
-// endsReplay reports whether the step is new. A step in backoff is treated as an open wait.
-func (s *step) endsReplay() bool {
-	r := s.call.run
-	return r.history.steps[s.Name] == nil && r.attempt.backoffOf(s.Name).WaitMs == 0
-}
+func (s *step) isNew() bool { return s.call.run.history.steps[s.Name].isNew() }
 
-// receivesFinalFailure reports whether the step fails with the cause of the final run, instead of starting. A
-// compensation must still run, unless its own code may have used up the job's attempts.
-func (s *step) receivesFinalFailure() bool {
-	cause := s.call.run.finalRun
-	return cause != nil && !s.isCatchingUp && !(s.isCompensation && (s.Type != stepRun || cause.Reason == reasonCanceled))
+// endsReplay treats a step in backoff as an open wait.
+func (s *step) endsReplay() bool {
+	return s.isNew() && s.call.run.attempt.backoffOf(s.Name).WaitMs == 0
 }
 
 // begin queues whatever the cluster has to hear before the step can have an outcome.
 func (s *step) begin() {
 	r := s.call.run
-	stored := r.history.steps[s.Name]
-
 	switch {
-	case stored.hasOutcome():
-	case s.receivesFinalFailure():
+	case r.history.steps[s.Name].hasOutcome():
+	case r.finalRun != nil:
 		spec := s.outcomeSpec()
 		text := cmp.Or(r.finalRun.Error, r.finalRun.Reason)
 		spec.Error, spec.Reason = &text, r.finalRun.Reason
@@ -199,12 +193,15 @@ func (s *step) begin() {
 	case s.Type == stepRun:
 		r.running = append(r.running, s)
 		s.phase = phaseReady
+		if s.undo != nil {
+			r.newUndos = append(r.newUndos, s.Name)
+		}
 		// Without any step, the cluster would not know that a crash of this job calls for a final run.
-		revealsWorkflow := len(r.history.steps) == 0 && (r.attempt.isLastAttempt || r.compensates)
-		if s.retries != nil || s.isCompensation || revealsWorkflow || r.dueAbandonments > 0 {
+		revealsWorkflow := len(r.history.steps) == 0 && r.attempt.isLastAttempt
+		if s.retries != nil || len(r.newUndos) > 0 || revealsWorkflow || r.dueAbandonments > 0 {
 			s.phase, r.needsAnnouncement = phaseAnnouncing, true
 		}
-	case stored == nil:
+	case s.isNew():
 		r.newWaits = append(r.newWaits, s.stepSpec)
 	}
 }

@@ -22,6 +22,8 @@ type history struct {
 	// version is empty until the job has steps.
 	version string
 	bytes   int
+	// jobID is set while the history is cached.
+	jobID int64
 }
 
 // historyChanges is the content of all pages of one read.
@@ -38,14 +40,9 @@ type historyCache struct {
 
 	mu    sync.Mutex
 	bytes int
-	// recent holds a cachedHistory for each job, with the least recently used at the back.
+	// recent holds a *history for each job, with the least recently used at the back.
 	recent list.List
 	byJob  map[int64]*list.Element
-}
-
-type cachedHistory struct {
-	jobID   int64
-	history *history
 }
 
 func newHistory() *history { return &history{steps: map[string]*storedStep{}} }
@@ -55,7 +52,10 @@ func (h *history) apply(changes historyChanges) {
 		*h = *newHistory()
 	}
 	for _, stored := range changes.steps {
-		h.forget(stored.Name)
+		if previous := h.steps[stored.Name]; previous != nil {
+			h.bytes -= previous.size()
+			delete(h.steps, stored.Name)
+		}
 		if stored.Status != stepCanceled && stored.Status != stepReopened {
 			h.bytes += stored.size()
 			h.steps[stored.Name] = stored
@@ -63,27 +63,6 @@ func (h *history) apply(changes historyChanges) {
 	}
 	h.version = changes.version
 }
-
-func (h *history) forget(name string) {
-	if stored := h.steps[name]; stored != nil {
-		h.bytes -= stored.size()
-		delete(h.steps, name)
-	}
-}
-
-// outcomes returns the steps that have an outcome, in the order of their commits.
-func (h *history) outcomes() []*storedStep {
-	var ended []*storedStep
-	for _, stored := range h.steps {
-		if stored.hasOutcome() {
-			ended = append(ended, stored)
-		}
-	}
-	slices.SortFunc(ended, byOrder)
-	return ended
-}
-
-func byOrder(a, b *storedStep) int { return cmp.Compare(a.Order, b.Order) }
 
 func (s *storedStep) size() int {
 	bytes := bytesPerEntry + len(s.Name) + len(s.Result) + len(s.Error) + len(s.Data)
@@ -108,11 +87,11 @@ func (c *historyCache) put(jobID int64, h *history) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.remove(jobID)
-	c.byJob[jobID] = c.recent.PushFront(cachedHistory{jobID, h})
+	h.jobID, c.byJob[jobID] = jobID, c.recent.PushFront(h)
 	c.bytes += bytesPerEntry + h.bytes
 
 	for c.bytes > c.maxBytes && c.recent.Len() > 0 {
-		c.remove(c.recent.Back().Value.(cachedHistory).jobID)
+		c.remove(c.recent.Back().Value.(*history).jobID)
 	}
 }
 
@@ -122,7 +101,7 @@ func (c *historyCache) remove(jobID int64) *history {
 		return nil
 	}
 	delete(c.byJob, jobID)
-	h := c.recent.Remove(element).(cachedHistory).history
+	h := c.recent.Remove(element).(*history)
 	c.bytes -= bytesPerEntry + h.bytes
 	return h
 }
@@ -183,7 +162,7 @@ func (a *attempt) readChanges(ctx context.Context, since string, page *stepPage)
 		}
 	}
 
-	slices.SortStableFunc(changes.steps, byOrder)
+	slices.SortStableFunc(changes.steps, func(a, b *storedStep) int { return cmp.Compare(a.Order, b.Order) })
 	changes.version = page.Version
 	return changes, nil
 }

@@ -41,9 +41,7 @@ func (r *workflowRun) record(call leaseCall, admitted []*step) {
 		r.end(unrecordedStepsError(call.Steps, err), unrecordedStepsCall(call.Steps, err))
 		return
 	}
-	if call.Receipt != nil {
-		r.read = r.read[len(call.Receipt.Read):]
-	}
+	r.read = r.read[len(call.Receipt.Read):]
 
 	for _, s := range admitted {
 		switch {
@@ -58,18 +56,8 @@ func (r *workflowRun) record(call leaseCall, admitted []*step) {
 	}
 }
 
+// commit first sends the buffered log lines, because a replay drops the lines that precede a stored step.
 func (r *workflowRun) commit(call leaseCall) (historyChanges, error) {
-	if err := r.send(call); err != nil {
-		return historyChanges{}, err
-	}
-	if r.lease.latest.Steps == nil {
-		return historyChanges{version: call.Since}, nil
-	}
-	return r.attempt.readChanges(r.attempt.session.reporting, call.Since, r.lease.latest.Steps)
-}
-
-// send first sends the buffered log lines, because a replay drops the lines that precede a stored step.
-func (r *workflowRun) send(call leaseCall) error {
 	if count := r.attempt.task.logLineCount.Load(); count != r.sentLogLines {
 		r.sentLogLines = count
 		r.attempt.flushUpdates()
@@ -81,7 +69,10 @@ func (r *workflowRun) send(call leaseCall) error {
 		r.attempt.signal(err)
 	}
 	r.attempt.applyStop(r.lease.latest.stopOrder)
-	return err
+	if err != nil || r.lease.latest.Steps == nil {
+		return historyChanges{version: call.Since}, err
+	}
+	return r.attempt.readChanges(r.attempt.session.reporting, call.Since, r.lease.latest.Steps)
 }
 
 // The remaining methods require the mutex.
@@ -128,8 +119,13 @@ func (r *workflowRun) startRecording() {
 func (r *workflowRun) stepsCall(action string, specs []stepSpec) leaseCall {
 	call := leaseCall{Action: action, Steps: specs}
 	reached := len(r.reached)
-	call.workflowFields = workflowFields{Since: r.history.version, Reached: &reached, CompensateOnCancel: r.compensates}
-	call.Receipt = r.newReceipt(specs)
+	call.workflowFields = workflowFields{Since: r.history.version, Reached: &reached, Receipt: r.newReceipt()}
+	call.Undos, r.newUndos = r.newUndos, nil
+	for _, spec := range specs {
+		if !spec.hasOutcome() && r.steps[spec.Name].undo != nil {
+			call.Undos = append(call.Undos, spec.Name)
+		}
+	}
 	if action == "record" {
 		announcement := r.announcement()
 		call.Running = &announcement
@@ -178,15 +174,16 @@ func (r *workflowRun) applyRecord(specs []stepSpec, changes historyChanges) erro
 }
 
 func (r *workflowRun) releaseAbandonments() {
+	if r.holdsSteps() {
+		return
+	}
 	r.finished = append(r.finished, r.abandonments...)
 	r.dueAbandonments += len(r.abandonments)
 	r.abandonments = nil
 }
 
 func (r *workflowRun) removeRunning(s *step) {
-	if index := slices.Index(r.running, s); index >= 0 {
-		r.running = slices.Delete(r.running, index, index+1)
-	}
+	r.running = slices.DeleteFunc(r.running, func(other *step) bool { return other == s })
 }
 
 func (r *workflowRun) isExecuting() bool {

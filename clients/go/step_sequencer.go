@@ -6,8 +6,9 @@ import (
 	"time"
 )
 
-// An outcome that no goroutine has asked for might belong to a step that a deploy has removed, so the sequencer skips it
-// once the handler has been quiet for a while. It counts ticks instead of reading the clock, so that a stalled process doesn't use up a period.
+// An outcome that no goroutine has asked for might belong to an optional or a reordered step, so the sequencer skips it
+// once the handler has been quiet for a while. It counts ticks instead of reading the clock, so that a stalled process doesn't
+// use up a period.
 const (
 	tickInterval = time.Millisecond
 	// sequentialQuietTicks applies while only the handler's own goroutine has called steps.
@@ -23,12 +24,13 @@ type stepSequencer struct {
 	isConcurrent bool
 	// queue holds the calls that wait for their turn, by position.
 	queue []*stepCall
-	// replayed has an entry for each outcome of earlier runs, which is true once the outcome was delivered.
-	replayed []bool
-	// next is the position of the outcome that the replay expects.
-	next int
+	// expected has the ascending orders of the earlier runs' outcomes that are still to come, and liveOrder exceeds them all.
+	expected  []uint64
+	liveOrder uint64
 	// isLive means that the replay has nothing to deliver before a new step.
 	isLive bool
+	// failureTicks is how long a failure waits for other branches to call their steps, before it unwinds them.
+	failureTicks int
 
 	isDelivering           bool
 	lastReceiver           callerKind
@@ -78,17 +80,19 @@ func (s *stepSequencer) quietPeriod() int {
 func (s *stepSequencer) isIdle() bool { return len(s.queue) == 0 && !s.isDelivering }
 
 // position puts a step that has yet to start directly after the replayed outcomes.
-func (s *stepSequencer) position(c *stepCall) int {
+func (s *stepSequencer) position(c *stepCall) uint64 {
 	if c.stored == nil {
-		return len(s.replayed)
+		return s.liveOrder
 	}
-	return c.position
+	return c.stored.Order
 }
 
-// skip passes over the outcome of a step that has lost a race.
-func (s *stepSequencer) skip(position int) {
-	if position < len(s.replayed) {
-		s.replayed[position] = true
+// skip passes over the outcome, if any, of a step that has lost a race or has changed.
+func (s *stepSequencer) skip(stored *storedStep) {
+	if stored.hasOutcome() {
+		if index, found := slices.BinarySearch(s.expected, stored.Order); found {
+			s.expected = slices.Delete(s.expected, index, index+1)
+		}
 	}
 }
 
@@ -102,13 +106,9 @@ func (s *stepSequencer) dispatch() {
 	for len(s.queue) > 0 && !s.isDelivering && s.handoffTicks == 0 && s.isDue(s.queue[0]) {
 		c := s.queue[0]
 		s.queue = s.queue[1:]
-		position := s.position(c)
-		s.isLive = position >= len(s.replayed)
-		if !s.isLive {
-			s.replayed[position] = true
-			s.next = position + 1
-		}
-
+		s.isLive = s.position(c) >= s.liveOrder
+		passed, _ := slices.BinarySearch(s.expected, s.position(c)+1)
+		s.expected = s.expected[passed:]
 		s.isDelivering = c.stored != nil
 		notify(c.turn)
 	}
@@ -116,13 +116,8 @@ func (s *stepSequencer) dispatch() {
 
 func (s *stepSequencer) isDue(c *stepCall) bool {
 	// A step that is called after a failure keeps a retry from reopening that failure, so its siblings must arrive first.
-	if s.isConcurrent && c.stored.hasFailed() && s.ticksSinceCall < concurrentQuietTicks {
+	if c.stored.hasFailed() && (s.isConcurrent && s.ticksSinceCall < concurrentQuietTicks || s.ticksSinceCall < s.failureTicks) {
 		return false
 	}
-	for s.next < len(s.replayed) && s.replayed[s.next] {
-		s.next++
-	}
-	position := min(s.position(c), len(s.replayed))
-	// An earlier outcome might never be requested, because a deploy can remove or reorder steps.
-	return position <= s.next || s.isLive && position == len(s.replayed) || s.quietTicks >= s.quietPeriod()
+	return len(s.expected) == 0 || s.position(c) <= s.expected[0] || s.quietTicks >= s.quietPeriod()
 }

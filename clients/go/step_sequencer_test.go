@@ -7,8 +7,8 @@ import (
 
 // The test drives the ticks itself, so that the order doesn't depend on the machine's load.
 func TestSequencer_CallsArriveInReverse_TakeTurnsInCommitOrder(t *testing.T) {
-	s := stepSequencer{replayed: make([]bool, 2)}
-	calls := []*stepCall{{stored: &storedStep{Status: stepSuccess}}, {stored: &storedStep{Status: stepSuccess}, position: 1}, {}}
+	s := stepSequencer{expected: []uint64{0, 1}, liveOrder: 2}
+	calls := []*stepCall{{stored: &storedStep{Status: stepSuccess}}, {stored: &storedStep{Status: stepSuccess, Order: 1}}, {}}
 	var turns []int
 
 	advance := func(ticks int, want ...int) {

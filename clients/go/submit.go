@@ -131,10 +131,11 @@ func runningJob(ctx context.Context) string {
 	return ""
 }
 
-// checkRunningJob rejects a subprocess that has the time of a schedule's run, but not the run's job.
+// checkRunningJob rejects a subprocess that has the time of a schedule's run, but not the run's job. It also
+// rejects a submission that a workflow would repeat.
 func checkRunningJob(ctx context.Context) error {
 	if os.Getenv("RAFTQ_SCHEDULED_AT") == "" || runningJob(ctx) != "" {
-		return nil
+		return checkSubmission(ctx, "submit a job")
 	}
 	return newError(ErrInvalid, "cannot submit: RAFTQ_SCHEDULED_AT is set without RAFTQ_JOB_ID, so the jobs would belong to "+
 		"no run; pass the ID of the running job in RAFTQ_JOB_ID, or use `raftq schedule backfill`")
@@ -173,13 +174,20 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 	return results, nil
 }
 
-func encodeBatch(batch *Batch) ([]byte, error) {
-	jobs := make([]json.RawMessage, len(batch.Jobs))
-	for index, spec := range batch.Jobs {
-		var err error
+func encodeSpecs(specs []Spec) (jobs []json.RawMessage, err error) {
+	jobs = make([]json.RawMessage, len(specs))
+	for index, spec := range specs {
 		if jobs[index], err = encodeSpec(spec); err != nil {
 			return nil, err
 		}
+	}
+	return jobs, nil
+}
+
+func encodeBatch(batch *Batch) ([]byte, error) {
+	jobs, err := encodeSpecs(batch.Jobs)
+	if err != nil {
+		return nil, err
 	}
 
 	fields := map[string]any{"jobs": jobs}

@@ -11,6 +11,8 @@ const (
 	lingerPeriod = time.Second
 	// settlePeriod lets a goroutine that has just started reach its first step, which saves a premature suspension.
 	settlePeriod = 2 * time.Millisecond
+	// catchUpPeriod is the same for a replay that would otherwise diverge.
+	catchUpPeriod = 100 * time.Millisecond
 )
 
 // suspensionState holds what a run needs to decide when to suspend.
@@ -27,9 +29,8 @@ type suspensionState struct {
 	stopFollowing context.CancelFunc
 
 	// mustResume means that the job has more to do without any wait, because this run has to stop.
-	mustResume       bool
-	keepsContext     bool
-	suspensionNotice string
+	mustResume   bool
+	keepsContext bool
 }
 
 // follow reads the changes of the history, and waits for one if there is none. Without a wait, it pauses first.
@@ -64,6 +65,8 @@ func (r *workflowRun) follow(ctx context.Context, since string, recordCount int,
 	}
 }
 
+func (r *workflowRun) reconsider() { r.update(func() {}) }
+
 // The remaining methods require the mutex.
 
 func (r *workflowRun) considerSuspension() {
@@ -71,35 +74,52 @@ func (r *workflowRun) considerSuspension() {
 		r.awaitSlot()
 		return
 	}
+	if r.isUndoReplay && !r.isBehind() && len(r.uncalled) == 0 && r.sequencer.isIdle() {
+		r.end(ErrSuspended, leaseCall{})
+		r.cancelHandler(ErrSuspended)
+	}
 	if !r.isBlocked() || r.hasEnded() {
 		return
 	}
 
 	due := r.lingersUntil()
 	switch {
-	case len(r.abandonments) > 0:
+	case len(r.abandonments) > 0 && !r.holdsSteps():
 		// An abandoned wait can hold the signal that another wait needs.
 		r.releaseAbandonments()
 	case r.isRecalled():
-		// The next run receives the cancellation in place of these waits.
-		r.newWaits, r.mustResume = nil, true
-		r.end(ErrSuspended, leaseCall{})
+		r.newWaits = nil // A canceled job needs no new waits.
+		r.requeue()
 	case r.mustResume, r.isStopping() && r.isInDoubt():
-		r.mustResume = true
-		r.end(ErrSuspended, leaseCall{})
+		r.requeue()
 	case len(r.newWaits) > 0 && !r.defersWaits():
 	case !time.Now().Before(due):
 		r.received = r.delivered
-		r.provideForBranches()
-		r.end(ErrSuspended, leaseCall{})
+		r.suspend()
 	default:
 		r.wakeUpAt(r.lendSlotWhenDue(due))
 	}
 }
 
+// suspend ends a run whose handler can go no further.
+func (r *workflowRun) suspend() {
+	// An unknown branch must be able to finish its work and reveal itself.
+	r.suspendedAt, r.keepsContext = time.Now(), !r.isInDoubt()
+	if r.isBehind() {
+		r.diverge("has not called the stored steps", r.required)
+	}
+	r.end(ErrSuspended, leaseCall{})
+}
+
+// requeue ends a run that has more to do, so that any worker can continue at once.
+func (r *workflowRun) requeue() {
+	r.mustResume = true
+	r.end(ErrSuspended, leaseCall{})
+}
+
 func (r *workflowRun) wakeUpAt(due time.Time) {
 	if r.timer == nil {
-		r.timer = time.AfterFunc(time.Until(due), func() { r.update(func() {}) })
+		r.timer = time.AfterFunc(time.Until(due), r.reconsider)
 	} else {
 		r.timer.Reset(time.Until(due))
 	}
@@ -107,12 +127,17 @@ func (r *workflowRun) wakeUpAt(due time.Time) {
 
 // isBlocked reports whether the handler's calls can only continue with a wait.
 func (r *workflowRun) isBlocked() bool {
-	return len(r.undecided) > 0 && len(r.running) == 0 && len(r.finished) == 0 && !r.isRecording && r.sequencer.isIdle()
+	isReleasing := r.heldCalls > 0 && !r.holdsSteps()
+	return len(r.undecided) > 0 && !isReleasing && len(r.running) == 0 && len(r.finished) == 0 && !r.isRecording && r.sequencer.isIdle()
 }
 
 // defersWaits reports whether new waits should open with the suspension, which saves a commit.
 func (r *workflowRun) defersWaits() bool {
-	return len(r.running) == 0 && !r.isInDoubt() && !r.isWorthLingering()
+	if len(r.running) > 0 || r.isInDoubt() || r.isWorthLingering() {
+		return false
+	}
+	_, excess := splitSteps(r.newWaits)
+	return len(excess) == 0
 }
 
 func (r *workflowRun) isWorthLingering() bool {
@@ -147,8 +172,14 @@ func (r *workflowRun) hasUndecidedStep(matches func(*step, *storedStep) bool) bo
 }
 
 func (r *workflowRun) lingersUntil() time.Time {
+	if !r.holdsSteps() && r.hasOwnDeadline() {
+		return time.Now().Add(r.doubtPeriod())
+	}
 	if r.isInDoubt() {
 		return r.quietUntil(r.doubtPeriod())
+	}
+	if r.holdsSteps() {
+		return r.quietUntil(catchUpPeriod)
 	}
 	if r.isContended || !r.isWorthLingering() {
 		return r.quietUntil(settlePeriod)
@@ -212,8 +243,8 @@ func (r *workflowRun) isStopping() bool {
 // watchForStop ends the lingering as soon as the worker begins to stop, or the cluster recalls the job.
 func (r *workflowRun) watchForStop() {
 	if r.stopWatch == nil {
-		r.stopWatch = context.AfterFunc(r.attempt.session.claiming, func() { r.update(func() {}) })
-		context.AfterFunc(r.attempt.recalled, func() { r.update(func() {}) })
+		r.stopWatch = context.AfterFunc(r.attempt.session.claiming, r.reconsider)
+		context.AfterFunc(r.attempt.recalled, r.reconsider)
 	}
 }
 

@@ -48,6 +48,8 @@ type RawTask struct {
 	updated      chan struct{}
 	isReplaying  atomic.Bool
 	isSuspending atomic.Bool
+	// isMuted means that the handler runs only to supply undos.
+	isMuted      atomic.Bool
 	logLineCount atomic.Int64
 
 	mu      sync.Mutex
@@ -69,7 +71,7 @@ type logEntry struct {
 
 // IsReplaying reports whether the handler is repeating code that an earlier run has passed. During that time,
 // [RawTask.Logf] and [RawTask.SetProgress] repeat nothing.
-func (t *RawTask) IsReplaying() bool { return t.isReplaying.Load() }
+func (t *RawTask) IsReplaying() bool { return t.isReplaying.Load() || t.isMuted.Load() }
 
 // SetProgress publishes a value of up to 4 KiB of JSON, which appears in [JobInfo.Progress] and the web UI.
 func (t *RawTask) SetProgress(value any) error {
@@ -117,12 +119,14 @@ func (t *RawTask) appendLog(u *taskUpdates, entries ...logEntry) {
 func (t *RawTask) publish(change func(*taskUpdates)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.IsReplaying() {
+	switch {
+	case t.isMuted.Load():
+	case t.isReplaying.Load():
 		change(&t.held)
-		return
+	default:
+		change(&t.pending)
+		notify(t.updated)
 	}
-	change(&t.pending)
-	notify(t.updated)
 }
 
 // dropHeldUpdates discards what an earlier run has already sent.

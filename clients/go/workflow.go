@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 )
@@ -30,12 +29,10 @@ type workflow struct {
 	sentLogLines int64
 	// patience is zero unless the previous suspension was premature. The run then waits at least this long for branches.
 	patience time.Duration
-	// unread has the grant's unread waits, until the handler receives their signals.
-	unread map[string]bool
 	// read has the waits whose signals the handler has received, until a call that lists them has committed.
 	read []string
-	// hasWithdrawnWaits means that the history lacks steps that the cluster might have kept.
-	hasWithdrawnWaits bool
+	// newUndos has the steps whose undos the next call declares.
+	newUndos []string
 	// needsSlot means that the attempt has lent its slot, and has none back yet.
 	needsSlot bool
 }
@@ -60,22 +57,19 @@ type workflowRun struct {
 	isTicking bool
 	// steps has every step that the handler has called.
 	steps map[string]*step
-	// positions has the index of each stored outcome in the order of delivery.
-	positions    map[string]int
-	nextPosition int
-	// unreplayed has the steps of earlier runs that the handler has yet to pass.
-	unreplayed map[string]bool
 	// undecided has the calls that have started and have no stored outcome yet.
 	undecided map[*stepCall]bool
 	// functionCancels ends the contexts of the functions that have run in their callers' goroutines.
 	functionCancels []context.CancelFunc
 	failedSteps     []string
-	compensates     bool
 	cleanupTimer    *time.Timer
-	codeWait        compensationOrder
+	// isUndoReplay means that the handler runs only to supply the undos of its steps.
+	isUndoReplay bool
+	// hasWaited means that an earlier run has stored a wait, and hasSubmitted that this run has sent something outside steps.
+	hasWaited, hasSubmitted bool
 	recordState
 	receiptState
-	catchUpState
+	replayProgress
 	suspensionState
 	branchState
 	lendingState
@@ -92,56 +86,56 @@ func (a *attempt) runWorkflow(ctx context.Context, recordLease *lease) leaseCall
 	if err != nil {
 		return handlerOutcome(ctx, nil, fmt.Errorf("cannot read the job's steps: %w", err))
 	}
-	w := a.newWorkflow(ctx, recordLease, h)
-	r, extraPatience := w.run()
-	if extraPatience > 0 {
+	w := &workflow{attempt: a, jobContext: ctx, lease: recordLease, history: h, failures: a.task.Failures, finalRun: a.finalRun}
+	if patience, found := a.session.patienceByJob.LoadAndDelete(a.task.JobID); found {
+		w.patience = patience.(time.Duration)
+	}
+
+	handler := a.session.handlers[a.task.Kind]
+	r := w.newRun(a.replay.Undoing)
+	if patience := r.run(handler); patience > 0 {
 		// The late step could be the one that leads to the awaited signal. Running it in the old run would be unsafe,
 		// because the call could also be a reaction to ErrSuspended.
-		w.patience = extraPatience
-		r, _ = w.run()
+		w.patience = patience
+		r = w.newRun(a.replay.Undoing)
+		r.run(handler)
+	}
+	if a.replay.Undoing {
+		r = r.runUndos()
 	}
 
 	outcome := r.finalCall()
-	if outcome.Outcome != "success" && outcome.Retryable == nil && !w.hasWithdrawnWaits {
+	if outcome.Outcome != "success" && outcome.Retryable == nil {
 		a.session.histories.put(a.task.JobID, h)
 	}
 	return outcome
 }
 
-func (a *attempt) newWorkflow(ctx context.Context, recordLease *lease, h *history) *workflow {
-	w := &workflow{attempt: a, jobContext: ctx, lease: recordLease, history: h, failures: a.task.Failures, finalRun: a.finalRun}
-	if patience, found := a.session.patienceByJob.LoadAndDelete(a.task.JobID); found {
-		w.patience = patience.(time.Duration)
-	}
-	w.unread = map[string]bool{}
-	for _, name := range a.replay.Unread {
-		w.unread[name] = true
-	}
-	return w
-}
-
 // run returns after the handler has returned and its steps have committed. If extraPatience is positive, the handler has to
 // run again.
-func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
-	r = w.newRun()
+func (r *workflowRun) run(handler HandlerFunc) (extraPatience time.Duration) {
 	outcomes := make(chan leaseCall, 1)
-	go runHandler(r.handlerContext, w.attempt.session.handlers[w.attempt.task.Kind], w.attempt.task, outcomes)
+	go runHandler(r.handlerContext, handler, r.attempt.task, outcomes)
 	outcome := <-outcomes
 	isTimeLimit := outcome.FailReason == reasonTime && outcome.Retryable == nil
 	outcome.RaisedByHandler = outcome.Outcome == "failure" && !isTimeLimit
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.isDetached = r.endCause == nil
-	isOwnOutcome, isSuccess := r.isDetached && outcome.Action == "finish", outcome.Outcome == "success"
-	if isOwnOutcome && r.hasSkippedCompensation(isSuccess) {
-		// A retry must replay the cancellation.
-		outcome, r.failedSteps = permanentFailureCall(r.unreachedError()), nil
-	} else if warning := r.skippedStepsWarning(); isOwnOutcome && warning != "" {
-		w.attempt.task.endReplay()
-		w.attempt.task.Logf("%s", warning)
+	switch isSuccess := outcome.Outcome == "success"; {
+	case r.endCause != nil:
+	case r.isUndoReplay, r.isBehind() && (isSuccess || outcome.StepFailed):
+		r.suspend()
+		if outcome.StepFailed && r.isBehind() && r.sequencer.isConcurrent {
+			// The failure may have unwound a branch that was on its way to a stored step.
+			r.notePrematureSuspension()
+		}
+	case isSuccess:
+		r.checkReturn()
 	}
 
+	// After a step's failure, the other steps end before their undos start.
+	r.isDetached = r.endCause == nil && !outcome.StepFailed
 	r.end(errHandlerReturned, outcome)
 	if r.outcome.Outcome == "success" || r.outcome.Cause == releaseSnoozed || r.endCause == ErrSuspended {
 		r.releaseAbandonments()
@@ -155,85 +149,58 @@ func (w *workflow) run() (r *workflowRun, extraPatience time.Duration) {
 	}
 
 	r.detach()
-	return r, r.extraPatience
+	return r.extraPatience
 }
 
-func (w *workflow) newRun() *workflowRun {
+func (w *workflow) newRun(isUndoReplay bool) *workflowRun {
 	r := &workflowRun{
 		workflow: w, ended: make(chan struct{}), changed: make(chan struct{}, 1),
-		steps: map[string]*step{}, positions: map[string]int{}, unreplayed: map[string]bool{},
-		undecided: map[*stepCall]bool{}, recordState: recordState{reached: map[string]bool{}},
+		steps: map[string]*step{}, undecided: map[*stepCall]bool{}, isUndoReplay: isUndoReplay,
+		recordState:    recordState{reached: map[string]bool{}},
+		replayProgress: replayProgress{required: map[string]bool{}, uncalled: map[string]bool{}},
 	}
 	ctx, cancel := context.WithCancelCause(w.jobContext)
 	r.handlerContext, r.cancelHandler = context.WithValue(ctx, workflowRunKey{}, r), cancel
+	r.handlerScope = ctx
+	r.noteActivity()
+	r.expectHistory()
 
-	outcomes := w.history.outcomes()
-	for position, stored := range outcomes {
-		r.positions[stored.Name] = position
-	}
-	if w.finalRun != nil || slices.ContainsFunc(outcomes, (*storedStep).hasFailed) {
-		r.catchUpState = newCatchUpState(outcomes, w.attempt.replay, w.finalRun != nil)
-	}
-	r.nextPosition = len(r.positions)
-	r.sequencer = stepSequencer{replayed: make([]bool, len(r.positions)), isLive: len(r.positions) == 0}
-
-	for name, stored := range w.history.steps {
-		r.unreplayed[name] = true
-		if stored.Type == stepSignal && (stored.isOpen() || w.unread[name]) {
-			r.earlierWaits = append(r.earlierWaits, name)
-		}
-	}
-
-	for _, backoff := range w.attempt.replay.Backoffs {
-		if backoff.WaitMs > 0 {
-			r.unreplayed[backoff.Name] = true
-		}
-	}
-
-	w.attempt.task.isReplaying.Store(len(r.unreplayed) > 0)
-	w.attempt.task.isSuspending.Store(false)
+	task := w.attempt.task
+	task.isReplaying.Store(len(r.uncalled) > 0)
+	task.isSuspending.Store(false)
+	task.isMuted.Store(isUndoReplay)
 	return r
 }
 
-// finalCall completes the outcome. The waits that don't fit in a suspend call are recorded first.
 func (r *workflowRun) finalCall() leaseCall {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.outcome.Outcome == "failure" {
-		r.outcome.FailedSteps = r.failedSteps
-	}
-	if r.outcome.Action == "finish" {
-		r.outcome.Receipt = r.finishReceipt()
+	if call := &r.outcome; call.Action == "finish" && (len(r.steps) > 0 || r.attempt.firstSteps != nil) {
+		call.Receipt = r.newReceipt()
+		if call.Outcome == "failure" {
+			call.FailedSteps, call.Undos = r.failedSteps, r.newUndos
+			call.Receipt.Retrying, call.Receipt.Resume, call.Receipt.Backoff = r.retrying, r.canContinue, r.stepsInBackoff()
+		}
 	}
 	if r.endCause != ErrSuspended {
 		return r.outcome
 	}
 
-	if r.suspensionNotice != "" {
-		r.attempt.task.Logf("%s", r.suspensionNotice)
+	if r.divergence != nil {
+		return leaseCall{Action: "suspend", workflowFields: workflowFields{Diverged: r.divergence}}
 	}
-	waits, rest := splitSteps(r.newWaits)
-	for ; len(rest) > 0; waits, rest = splitSteps(rest) {
-		call := r.stepsCall("record", waits)
-		if err := r.send(call); err != nil {
-			return unrecordedStepsCall(waits, err).replacing(call)
-		}
-	}
-
+	// Only a job that resumes at once can have more waits than fit in the call.
+	waits, _ := splitSteps(r.newWaits)
 	call := r.stepsCall("suspend", waits)
 	call.Resume = r.mustResume
-	if call.Receipt != nil {
-		call.Receipt.Backoff = r.stepsInBackoff()
-	}
+	call.Receipt.Backoff = r.stepsInBackoff()
 	return call
 }
 
 // fail ends the run as if the handler had returned err, and returns the error for the handler.
 func (r *workflowRun) fail(err error) error {
 	outcome := handlerOutcome(r.jobContext, nil, err)
-	r.mu.Lock()
-	defer r.unlock()
-	r.end(err, outcome)
+	r.update(func() { r.end(err, outcome) })
 	return r.endCause
 }
 
@@ -250,9 +217,7 @@ func (r *workflowRun) unlock() {
 	defer r.mu.Unlock()
 	if r.endCause == nil {
 		r.dispatch()
-		if !r.advanceHeldCalls() {
-			r.considerSuspension()
-		}
+		r.considerSuspension()
 	}
 
 	r.startRecording()
@@ -300,6 +265,9 @@ func (r *workflowRun) dispatch() {
 		return
 	}
 
+	if s.failureTicks = 0; r.patience > 0 && r.isBehind() {
+		s.failureTicks = int(r.doubtPeriod() / tickInterval)
+	}
 	s.dispatch()
 	if !r.isTicking && (len(s.queue) > 0 || s.handoffTicks > 0) {
 		r.isTicking = true
@@ -315,9 +283,11 @@ func (r *workflowRun) dispatch() {
 // apply adds changes to the history, and queues the new outcomes for the calls that wait for them.
 func (r *workflowRun) apply(changes historyChanges) {
 	for _, stored := range changes.steps {
-		if previous := r.history.steps[stored.Name]; previous != nil && previous.Status == stored.Status {
+		previous := r.history.steps[stored.Name]
+		if previous != nil && previous.Status == stored.Status || stored.Status == stepStarted {
 			continue
 		}
+		r.sequencer.skip(previous)
 		if stored.Type != stepRun {
 			r.attempt.limit.restart()
 		}
@@ -326,32 +296,9 @@ func (r *workflowRun) apply(changes historyChanges) {
 
 	r.history.apply(changes)
 	for _, stored := range changes.steps {
-		if !r.history.steps[stored.Name].hasOutcome() {
-			r.forgetPosition(stored.Name)
-		} else if _, hasPosition := r.positions[stored.Name]; !hasPosition {
-			r.positions[stored.Name] = r.nextPosition
-			r.nextPosition++
-		}
-	}
-
-	// A call takes its position from its outcome, so all positions are assigned before any call is decided.
-	for _, stored := range changes.steps {
 		if s := r.steps[stored.Name]; s != nil && r.undecided[s.call] && r.endCause == nil {
 			s.call.decide()
 		}
-	}
-}
-
-func (r *workflowRun) forgetPosition(name string) {
-	if position, found := r.positions[name]; found {
-		r.sequencer.skip(position)
-		delete(r.positions, name)
-	}
-}
-
-func (r *workflowRun) markReplayed(name string) {
-	if delete(r.unreplayed, name); len(r.unreplayed) == 0 {
-		r.attempt.task.endReplay()
 	}
 }
 
@@ -376,8 +323,7 @@ func (r *workflowRun) hasEnded() bool {
 	case cause == nil, r.endCause != nil:
 	case cause == ErrWorkerStopped && len(r.undecided) > 0 && len(r.running) == 0:
 		// No step is interrupted, so even a job that runs at most once can continue elsewhere.
-		r.mustResume = true
-		r.end(ErrSuspended, leaseCall{})
+		r.requeue()
 	default:
 		r.end(cause, handlerOutcome(r.jobContext, nil, cause))
 	}

@@ -179,36 +179,30 @@ func TestWorkflow_Misuse_FailsPermanentlyEvenIfIgnored(t *testing.T) {
 	nest := func(ctx context.Context, inner func(context.Context) error) {
 		_, _ = raftq.Step(ctx, "outer", func(ctx context.Context) (int, error) { return 0, inner(ctx) })
 	}
-	cases := map[string]func(ctx context.Context, attempt int){
-		"twice in one run": func(ctx context.Context, _ int) { _, _ = raftq.All[int](ctx, "a"); _ = waitFor(ctx, "a") },
-		"printable text":   func(ctx context.Context, _ int) { _, _ = log.step(ctx, "", nil) },
-		`"own" inside`: func(ctx context.Context, _ int) {
+	cases := map[string]func(ctx context.Context){
+		"twice in one run": func(ctx context.Context) { _, _ = raftq.All[int](ctx, "a"); _ = waitFor(ctx, "a") },
+		"printable text":   func(ctx context.Context) { _, _ = log.step(ctx, "", nil) },
+		`"own" inside`: func(ctx context.Context) {
 			nest(ctx, func(ctx context.Context) error { return <-inBackground(func() error { return waitFor(ctx, "own") }) })
 		},
-		`"captured" inside`: func(ctx context.Context, _ int) {
+		`"captured" inside`: func(ctx context.Context) {
 			nest(ctx, func(context.Context) error { return waitFor(ctx, "captured") })
 		},
-		"cannot decode": func(ctx context.Context, _ int) {
+		"cannot decode": func(ctx context.Context) {
 			_, _ = raftq.All(ctx, "a", raftq.Child[int]{Spec: echo.Spec("text", raftq.Queue(e.queue))})
 		},
-		"type changed": func(ctx context.Context, attempt int) {
-			if attempt == 1 {
-				_ = raftq.Sleep(ctx, "a", 0)
-				_, _ = raftq.Step(ctx, "replay", func(context.Context) (any, error) { return nil, raftq.Snooze(0) })
-			}
-			_ = waitFor(ctx, "a")
+		"is reserved": func(ctx context.Context) { _, _ = log.step(ctx, "undo(a)", nil) },
+		"1 to 190 bytes": func(ctx context.Context) {
+			_, _ = raftq.AllWith[int](ctx, strings.Repeat("a", 191), nil, raftq.Undo[[]int](nil))
 		},
-		"from 1 to 0": func(ctx context.Context, attempt int) {
-			_, _ = raftq.All(ctx, "a", []raftq.Child[string]{echo.Child("a", raftq.Queue(e.queue))}[attempt-1:]...)
-		},
-		`record step "cycle"`: func(ctx context.Context, _ int) {
+		`record step "cycle"`: func(ctx context.Context) {
 			_, _ = echo.Call(ctx, "cycle", "a", raftq.Unique(`record step "cycle"`))
 		},
-		`record step "orphan"`: func(ctx context.Context, _ int) { _, _ = echo.Call(ctx, "orphan", "a", raftq.After(1<<40)) },
+		`record step "orphan"`: func(ctx context.Context) { _, _ = echo.Call(ctx, "orphan", "a", raftq.After(1<<40)) },
 	}
 
 	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-		cases[task.Args](ctx, task.Attempt)
+		cases[task.Args](ctx)
 		_, _ = log.step(ctx, "afterward", nil)
 		return "ignored", nil
 	})

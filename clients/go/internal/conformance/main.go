@@ -26,6 +26,7 @@ type request struct {
 	Op, Key, Token, Queue, Name string
 	Cron, Group, Unique         string
 	FromStep                    string `json:"from_step"`
+	AcceptCode                  bool   `json:"accept_code"`
 	Value                       json.RawMessage
 	// Job is a spec or a job ID, depending on Op.
 	Job           json.RawMessage
@@ -56,6 +57,7 @@ func main() {
 	if d.client, err = raftq.NewClient(d.config); err != nil {
 		log.Fatal(err)
 	}
+	workflowClient = d.client
 	d.workerCtx, d.stopWorker = signal.NotifyContext(context.Background(), syscall.SIGTERM)
 
 	input := json.NewDecoder(os.Stdin)
@@ -127,6 +129,9 @@ func (d *driver) execute(ctx context.Context, r request) (object, error) {
 	case "signal_unique":
 		return d.signalUnique(ctx, r, job)
 	case "retry":
+		if r.AcceptCode {
+			return object{}, d.client.AcceptCode(ctx, id)
+		}
 		return object{}, d.client.RetryFrom(ctx, id, r.FromStep)
 	case "group_results":
 		return d.groupResults(ctx, r.Group)

@@ -51,7 +51,6 @@ func (d *driver) work(r request) {
 func addHandlers(worker *raftq.Worker) {
 	echo.Handle(worker, func(_ context.Context, t *raftq.Task[any]) (any, error) { return t.Args, nil })
 	raftq.NewKind[[]instruction, []any]("workflow").Handle(worker, workflow)
-	raftq.NewKind[[]instruction, []any]("compensating_workflow").Handle(worker, compensatingWorkflow)
 	handlers := map[string]func(context.Context, *task) (raftq.NoResult, error){
 		"fail": fail, "crash": crash, "exit": exit, "snooze": snooze, "hold": hold, "report": report, "block": block,
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strconv"
 	"strings"
 	"sync"
 
@@ -15,32 +16,31 @@ import (
 // An instruction is one element of the workflow handler's payload.
 type instruction struct {
 	Run, All, Sleep, Wait, Pause, Log string
-	Emit, If                          string
-	Try, Undo, Then, Else             []instruction
+	Emit, If, Changed, Bug, Until     string
+	Try, Except, Then, Else, Spawn    []instruction
+	Version                           *int
+	Submit                            *jobSpec
 	Inputs                            bool
 	Race                              []instruction
 	Parallel                          [][]instruction
 
-	Fail, Unless, Hold, Reason   string
-	Signal, Compensate, Note     string
-	Result, Data                 json.RawMessage
-	Jobs                         []jobSpec
-	Ms                           int64
-	TimeoutMs                    int64 `json:"timeout_ms"`
-	Retries                      *int
-	Catch, Swallow, Compensation bool
+	Fail, Unless, Hold, Reason string
+	Signal, Compensate, Note   string
+	Result, Data               json.RawMessage
+	Jobs                       []jobSpec
+	Ms                         int64
+	TimeoutMs                  int64 `json:"timeout_ms"`
+	Retries                    *int
+	Catch, Swallow             bool
+	Undo                       *instruction
 }
 
 type workflowTask = raftq.Task[[]instruction]
 
 func workflow(ctx context.Context, t *workflowTask) ([]any, error) { return follow(ctx, t, t.Args) }
 
-func compensatingWorkflow(ctx context.Context, t *workflowTask) ([]any, error) {
-	if err := raftq.CompensateOnCancel(ctx); err != nil {
-		return nil, err
-	}
-	return workflow(ctx, t)
-}
+// workflowClient is the client with which handlers submit jobs.
+var workflowClient *raftq.Client
 
 func follow(ctx context.Context, t *workflowTask, instructions []instruction) ([]any, error) {
 	results := []any{}
@@ -72,7 +72,7 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 		}
 		return object{"failed": failure.Step, "timed_out": failure.TimedOut, "children": children}, nil
 	case failure != nil && i.Compensate != "":
-		if _, err := (instruction{Run: i.Compensate, Compensation: true}).execute(ctx, t); err != nil {
+		if _, err := (instruction{Run: i.Compensate}).execute(ctx, t); err != nil {
 			return nil, err
 		}
 	case err != nil && i.Swallow:
@@ -83,11 +83,8 @@ func (i instruction) handleErrors(ctx context.Context, t *workflowTask) (any, er
 
 func emitCaught(t *workflowTask, failure *raftq.StepError) {
 	class := "failed"
-	switch {
-	case errors.Is(failure, raftq.ErrStepTimedOut):
+	if errors.Is(failure, raftq.ErrStepTimedOut) {
 		class = "timeout"
-	case errors.Is(failure, raftq.ErrStepCanceled):
-		class = "canceled"
 	}
 	emit(object{
 		"event": "caught", "job": t.JobID, "name": failure.Step, "class": class,
@@ -95,12 +92,12 @@ func emitCaught(t *workflowTask, failure *raftq.StepError) {
 	})
 }
 
-func (i instruction) tryOrUndo(ctx context.Context, t *workflowTask) (any, error) {
+func (i instruction) tryOrExcept(ctx context.Context, t *workflowTask) (any, error) {
 	results, err := follow(ctx, t, i.Try)
 	var failure *raftq.StepError
 	if errors.As(err, &failure) {
 		emitCaught(t, failure)
-		if _, err := follow(ctx, t, i.Undo); err != nil {
+		if _, err := follow(ctx, t, i.Except); err != nil {
 			return nil, err
 		}
 	}
@@ -108,14 +105,11 @@ func (i instruction) tryOrUndo(ctx context.Context, t *workflowTask) (any, error
 }
 
 func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) {
-	if i.Compensation && i.Run == "" {
-		ctx = raftq.AsCompensation(ctx)
-	}
 	switch {
 	case i.Run != "":
-		return raftq.StepWith(ctx, i.Run, i.code(t), i.stepOptions()...)
+		return raftq.StepWith(ctx, i.Run, i.code(t), i.stepOptions(t)...)
 	case i.All != "":
-		return raftq.All(ctx, i.All, i.children()...)
+		return raftq.AllWith(ctx, i.All, i.children(), i.stepOptions(t)...)
 	case i.Sleep != "":
 		return nil, raftq.Sleep(ctx, i.Sleep, millis(i.Ms))
 	case i.Wait != "":
@@ -125,11 +119,25 @@ func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) 
 	case i.Parallel != nil:
 		return followInParallel(ctx, t, i.Parallel)
 	case i.Try != nil:
-		return i.tryOrUndo(ctx, t)
-	case i.If != "" && exists(i.If):
-		return follow(ctx, t, i.Then)
+		return i.tryOrExcept(ctx, t)
 	case i.If != "":
-		return follow(ctx, t, i.Else)
+		return i.choose(ctx, t, exists(i.If))
+	case i.Version != nil:
+		version, _ := strconv.Atoi(os.Getenv("CONFORMANCE_VERSION"))
+		return i.choose(ctx, t, version >= *i.Version)
+	case i.Changed != "":
+		isChanged, err := raftq.Changed(ctx, i.Changed)
+		if err != nil {
+			return nil, err
+		}
+		return i.choose(ctx, t, isChanged)
+	case i.Submit != nil:
+		return nil, i.submit(ctx)
+	case i.Bug != "":
+		return nil, errors.New(i.Bug)
+	case i.Spawn != nil:
+		go func() { _, _ = follow(ctx, t, i.Spawn) }()
+		return nil, awaitFile(ctx, i.Until)
 	case i.Emit != "":
 		// The library has no streams. A replay treats a log line like an emitted value.
 		t.Logf("%s", i.Emit)
@@ -149,6 +157,20 @@ func (i instruction) execute(ctx context.Context, t *workflowTask) (any, error) 
 	return nil, raftq.Permanent(fmt.Errorf("unknown instruction %+v", i))
 }
 
+func (i instruction) choose(ctx context.Context, t *workflowTask, condition bool) (any, error) {
+	if condition {
+		return follow(ctx, t, i.Then)
+	}
+	return follow(ctx, t, i.Else)
+}
+
+func (i instruction) submit(ctx context.Context) (err error) {
+	if i.Submit != nil {
+		_, err = workflowClient.Submit(ctx, i.Submit.toSpec())
+	}
+	return err
+}
+
 func race(ctx context.Context, t *workflowTask, instructions []instruction) (any, error) {
 	var value any
 	var childResults []any
@@ -156,9 +178,9 @@ func race(ctx context.Context, t *workflowTask, instructions []instruction) (any
 	for _, i := range instructions {
 		switch {
 		case i.Run != "":
-			cases = append(cases, raftq.StepCase(i.Run, i.code(t), &value, i.stepOptions()...))
+			cases = append(cases, raftq.StepCase(i.Run, i.code(t), &value, i.stepOptions(t)...))
 		case i.All != "":
-			cases = append(cases, raftq.AllCase(i.All, i.children(), &childResults))
+			cases = append(cases, raftq.AllCase(i.All, i.children(), &childResults, i.stepOptions(t)...))
 		case i.Sleep != "":
 			cases = append(cases, raftq.SleepCase(i.Sleep, millis(i.Ms)))
 		default:
@@ -195,10 +217,15 @@ func followInParallel(ctx context.Context, t *workflowTask, branches [][]instruc
 	return results, context.Cause(ctx)
 }
 
-func (i instruction) stepOptions() []raftq.StepOption {
+func (i instruction) stepOptions(t *workflowTask) []raftq.StepOption {
 	options := []raftq.StepOption{raftq.StepTimeLimit(millis(i.TimeoutMs))}
-	if i.Compensation {
-		options = append(options, raftq.StepCompensation())
+	if i.Undo != nil {
+		options = append(options, raftq.Undo(func(ctx context.Context, result *json.RawMessage) error {
+			name := i.Run + i.All
+			emit(object{"event": "undo", "job": t.JobID, "name": name, "lease": t.Lease, "result": result})
+			_, err := i.Undo.work(ctx, t, "undo("+name+")")
+			return err
+		}))
 	}
 	if i.Retries != nil {
 		options = append(options, raftq.StepRetries(*i.Retries))
@@ -221,21 +248,28 @@ func (i instruction) children() []raftq.Child[any] {
 func (i instruction) code(t *workflowTask) func(context.Context) (any, error) {
 	return func(ctx context.Context) (any, error) {
 		emit(object{"event": "step", "job": t.JobID, "name": i.Run, "lease": t.Lease})
-		if i.Hold != "" {
-			if err := awaitFile(ctx, i.Hold); err != nil {
-				emit(object{"event": "step_interrupted", "job": t.JobID, "name": i.Run})
-				return nil, err
-			}
+		if err := i.submit(ctx); err != nil {
+			return nil, err
 		}
-
-		if i.Fail != "" && !exists(i.Unless) {
-			return i.fail()
-		}
-		if i.Result == nil {
-			return t.Lease, nil
-		}
-		return i.Result, nil
+		return i.work(ctx, t, i.Run)
 	}
+}
+
+func (i instruction) work(ctx context.Context, t *workflowTask, name string) (any, error) {
+	if i.Hold != "" {
+		if err := awaitFile(ctx, i.Hold); err != nil {
+			emit(object{"event": "step_interrupted", "job": t.JobID, "name": name})
+			return nil, err
+		}
+	}
+
+	if i.Fail != "" && !exists(i.Unless) {
+		return i.fail()
+	}
+	if i.Result == nil {
+		return t.Lease, nil
+	}
+	return i.Result, nil
 }
 
 func (i instruction) fail() (any, error) {
