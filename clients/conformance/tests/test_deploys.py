@@ -1,186 +1,171 @@
-"""Nothing final happens before a replay has caught up, and children end before their parent compensates."""
-
-from pathlib import Path
+"""A replay repeats its history or stops, and a change to the code is explicit."""
 
 import pytest
 
 from runner.driver import Driver
+from runner.markers import function_workers
 from runner.messages import Json
+from runner.polling import until
 from runner.scenario import Scenario
 from runner.workflows import (
+    deploy,
     enqueue,
-    held_step,
-    log_lines,
     result_of,
     send_signal,
     step_names,
     step_statuses,
+    stop,
+    wait_until_diverged,
     wait_until_suspended_at,
 )
 
-REFUND: Json = {"run": "refund", "compensation": True}
-RESERVE: Json = {"run": "reserve"}
-SHIP: Json = {"run": "ship"}
-CHARGE: Json = {"run": "charge"}
-APPROVAL: Json = {"try": [{"wait": "approval"}], "undo": [REFUND]}
-FAILING_AUDIT: Json = {"run": "audit", "fail": "permanent"}
-#: The handler refunds only what it knows it has charged.
-ORDER = [CHARGE, APPROVAL]
+CHARGE: Json = {"run": "charge", "result": 5}
+APPROVAL: Json = {"wait": "approval"}
+SHIP: Json = {"run": "ship", "result": "shipped"}
 
 
-def deploy(scenario: Scenario, before: list[Json], after: list[Json]) -> Json:
-    return {"if": str(scenario.release_file), "then": after, "else": before}
+def worker_with_version(scenario: Scenario, version: int) -> Driver:
+    return scenario.worker(driver=scenario.driver(environment={"CONFORMANCE_VERSION": str(version)}))
 
 
-def assert_failed_for(scenario: Scenario, job_id: int, step: str) -> None:
-    """Checks that the job fails because its handler has skipped this step."""
-    job = scenario.finished_job(job_id)
-    assert job["status"] == "buried", job
-    error = job["ops"][0]["history"][-1]["error"]
-    assert "has not reached" in error
-    assert step in error
+@function_workers
+def test_edited_handler_starts_no_step_and_recovers_after_rollback(scenario: Scenario) -> None:
+    def invoices(*customers: str) -> Json:
+        return {"all": "render", "jobs": [scenario.spec(args=customer) for customer in customers]}
 
-
-def retry(scenario: Scenario, job_id: int, **options: object) -> None:
-    scenario.cluster.request("POST", f"/v1/jobs/{job_id}/retry", options)
-
-
-def cancel_after_deploys(scenario: Scenario, deploys: list[list[Json]]) -> tuple[Driver, list[int]]:
-    """Lets an order wait for each of these programs, deploys the programs, and cancels the orders."""
-    jobs = [scenario.enqueue("compensating_workflow", [deploy(scenario, [RESERVE, *ORDER, SHIP], new)]) for new in deploys]
-    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
-    for job_id in jobs:
+    render = invoices("bob", "dee")
+    edits: dict[str, tuple[list[Json], str]] = {
+        "early return": ([], "charge"),
+        "renamed": ([{"run": "pay"}, render, APPROVAL, SHIP], "charge"),
+        "inserted": ([CHARGE, {"run": "reset"}, render, APPROVAL, SHIP], "render"),
+        "removed": ([render, APPROVAL, SHIP], "charge"),
+        "other type": ([{"sleep": "charge", "ms": 1}, render, APPROVAL, SHIP], "charge"),
+        "other children": ([CHARGE, invoices("dee", "bob"), APPROVAL, SHIP], "render"),
+        "other signal": ([CHARGE, render, APPROVAL | {"signal": "approved"}, SHIP], "approval"),
+    }
+    original = [CHARGE, render, APPROVAL, SHIP]
+    jobs = {name: enqueue(scenario, deploy(scenario, original, edited), retries=0) for name, (edited, _) in edits.items()}
+    worker = scenario.worker(slots=2 * len(jobs), pending_work_ms=100)
+    for job_id in jobs.values():
         wait_until_suspended_at(scenario, job_id, "approval")
 
     scenario.release()
-    for job_id in jobs:
-        scenario.cancel(job_id)
-    return worker, jobs
-
-
-def test_cancellation_after_deploy_arrives_after_finished_steps(scenario: Scenario) -> None:
-    deploys: list[list[Json]] = [
-        [{"run": "audit", "compensation": True}, RESERVE, *ORDER],
-        [{"sleep": "rest", "ms": 1, "compensation": True}, RESERVE, *ORDER],
-        [CHARGE, RESERVE, APPROVAL],
-        [RESERVE, CHARGE, {"try": [{"run": "added"}, {"wait": "approval"}], "undo": [REFUND]}],
-    ]
-    worker, jobs = cancel_after_deploys(scenario, deploys)
-
-    for job_id in jobs:
-        assert scenario.finished_job(job_id)["status"] == "canceled"
-        assert [step for step in step_names(worker, job_id) if step != "audit"] == ["reserve", "charge", "refund"]
-
-
-def test_cancellation_after_removal_of_finished_step_compensates_and_names_that_step(scenario: Scenario) -> None:
-    deploys: list[tuple[list[Json], str]] = [
-        (ORDER, "reserve"),
-        ([RESERVE, APPROVAL], "charge"),
-        ([RESERVE, APPROVAL, CHARGE], "charge"),
-    ]
-    worker, jobs = cancel_after_deploys(scenario, [program for program, _ in deploys])
-
-    for job_id, (_, skipped) in zip(jobs, deploys, strict=True):
-        assert scenario.finished_job(job_id)["status"] == "canceled"
-        assert step_names(worker, job_id) == ["reserve", "charge", "refund"]
-        (warning,) = [line for line in log_lines(scenario, job_id) if "without calling the finished steps" in line]
-        assert skipped in warning
-
-
-def test_cancellation_that_cannot_reach_finished_steps_fails_until_rollback(scenario: Scenario) -> None:
-    deploys: list[tuple[list[Json], str]] = [
-        ([{"run": "audit"}, RESERVE, *ORDER], "charge"),
-        ([{"wait": "consent"}, RESERVE, *ORDER], "charge"),
-        ([CHARGE, {"try": [{"wait": "consent"}, RESERVE], "undo": [REFUND]}, APPROVAL], "reserve"),
-        ([RESERVE, SHIP], "charge"),
-        ([SHIP], "charge"),
-        ([RESERVE, {"wait": "approval"}, CHARGE], "charge"),
-    ]
-    worker, jobs = cancel_after_deploys(scenario, [program for program, _ in deploys])
-
-    for job_id, (_, missed) in zip(jobs, deploys, strict=True):
-        assert_failed_for(scenario, job_id, missed)
-        assert "refund" not in step_names(worker, job_id)
+    for name, job_id in jobs.items():
+        send_signal(scenario, job_id, "approved" if name == "other signal" else "approval")
+    for name, job_id in jobs.items():
+        assert edits[name][1] in wait_until_diverged(scenario, job_id), name
+        assert step_names(worker, job_id) == ["charge"], name
 
     scenario.release_file.unlink()
-    for job_id in jobs:
-        retry(scenario, job_id)
-    for job_id in jobs:
-        assert scenario.finished_job(job_id)["status"] == "canceled"
-        assert step_names(worker, job_id) == ["reserve", "charge", "refund"]
+    send_signal(scenario, jobs["other signal"], "approval")
+    for name, job_id in jobs.items():
+        assert result_of(scenario, job_id) == [[5, ["bob", "dee"], None, "shipped"]], name
+        assert step_names(worker, job_id) == ["charge", "ship"], name
 
 
-def test_deploy_during_compensation_cannot_undo_cancellation(scenario: Scenario) -> None:
-    saga: list[Json] = [{"try": [{"wait": "approval"}], "undo": [REFUND, {"wait": "confirmation", "compensation": True}]}, SHIP]
-    jobs = [scenario.enqueue("compensating_workflow", [RESERVE, deploy(scenario, saga, new)]) for new in ([SHIP], [])]
-    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
-    for job_id in jobs:
-        wait_until_suspended_at(scenario, job_id, "approval")
-        scenario.cancel(job_id)
-    for job_id in jobs:
-        wait_until_suspended_at(scenario, job_id, "confirmation")
+def test_marked_change_survives_rollback_and_charges_once(scenario: Scenario) -> None:
+    split = {"changed": "split", "then": [{"run": "authorize"}, {"run": "capture"}], "else": [CHARGE]}
+    program: list[Json] = [{"version": 1, "then": [split], "else": [CHARGE]}, APPROVAL, {"wait": "pickup"}, SHIP]
+    older = enqueue(scenario, *program)
+    original = worker_with_version(scenario, 0)
+    wait_until_suspended_at(scenario, older, "approval")
+    stop(original)
 
-    scenario.release()
-    for job_id in jobs:
-        send_signal(scenario, job_id, "confirmation")
-        assert_failed_for(scenario, job_id, "approval")
+    newer = enqueue(scenario, *program)
+    deployed = worker_with_version(scenario, 1)
+    for job_id in (older, newer):
+        send_signal(scenario, job_id, "approval")
+    for job_id in (older, newer):
+        wait_until_suspended_at(scenario, job_id, "pickup")
+    stop(deployed)
 
-    scenario.release_file.unlink()
-    for job_id in jobs:
-        retry(scenario, job_id)
-        assert scenario.finished_job(job_id)["status"] == "canceled"
-        assert step_names(worker, job_id) == ["reserve", "refund"]
+    rolled_back = worker_with_version(scenario, 0)
+    for job_id in (older, newer):
+        send_signal(scenario, job_id, "pickup")
+    result_of(scenario, older)
+    assert "changed(split)" in wait_until_diverged(scenario, newer)
+    stop(rolled_back)
 
-
-def test_deploy_that_skips_undone_failure_fails_until_retry_from_step(scenario: Scenario) -> None:
-    confirmation: Json = {"wait": "confirmation", "compensation": True}
-    cases: list[tuple[list[Json], list[Json]]] = [
-        ([REFUND], [SHIP]),
-        ([REFUND], []),
-        ([{"run": "refund"}], [SHIP]),
-        ([REFUND, confirmation], [SHIP]),
-    ]
-    jobs = [enqueue(scenario, CHARGE, deploy(scenario, [{"try": [FAILING_AUDIT], "undo": undo}], new)) for undo, new in cases]
-    *failed, waiting = jobs
-    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
-    wait_until_suspended_at(scenario, waiting, "confirmation")
-    assert {scenario.finished_job(job_id)["status"] for job_id in failed} == {"buried"}
-
-    scenario.release()
-    send_signal(scenario, waiting, "confirmation")
-    for job_id in failed:
-        retry(scenario, job_id)
-    for job_id in jobs:
-        assert_failed_for(scenario, job_id, "audit")
-        assert step_names(worker, job_id) == ["charge", "audit", "refund"]
-
-    retry(scenario, waiting, from_step="charge")
-    result_of(scenario, waiting)
-    assert step_names(worker, waiting)[3:] == ["charge", "ship"]
+    workers = [original, deployed, rolled_back, worker_with_version(scenario, 1)]
+    result_of(scenario, newer)
+    assert [name for worker in workers for name in step_names(worker, older)] == ["charge", "ship"]
+    assert [name for worker in workers for name in step_names(worker, newer)] == ["authorize", "capture", "ship"]
 
 
-def test_deploy_after_handler_has_carried_on_from_failure_adds_and_removes_steps(scenario: Scenario) -> None:
-    caught = FAILING_AUDIT | {"catch": True}
-    programs: list[list[Json]] = [[caught], [caught, {"run": "fallback"}], [caught, REFUND]]
-    jobs = [enqueue(scenario, deploy(scenario, old, [RESERVE]), {"wait": "approval"}, SHIP) for old in programs]
-    worker = scenario.worker(slots=len(jobs), pending_work_ms=100)
+def test_operator_repairs_diverged_job_by_accepting_code_or_retrying_from_step(scenario: Scenario) -> None:
+    program = [CHARGE, deploy(scenario, [{"run": "audit"}], [{"run": "review"}]), APPROVAL, SHIP]
+    accepted, restarted = jobs = [enqueue(scenario, *program) for _ in range(2)]
+    worker = scenario.worker(slots=2, pending_work_ms=100)
     for job_id in jobs:
         wait_until_suspended_at(scenario, job_id, "approval")
+    worker.error("retry", job=accepted, accept_code=True)
 
     scenario.release()
     for job_id in jobs:
         send_signal(scenario, job_id, "approval")
+    for job_id in jobs:
+        wait_until_diverged(scenario, job_id)
+    stop(worker)
+
+    successor = scenario.driver()
+    successor.ok("retry", job=accepted, accept_code=True)
+    successor.ok("retry", job=restarted, from_step="audit")
+    send_signal(scenario, restarted, "approval")
+    scenario.worker(driver=successor)
+    for job_id in jobs:
         result_of(scenario, job_id)
-        assert step_names(worker, job_id)[-2:] == ["reserve", "ship"]
+        assert step_names(successor, job_id) == ["review", "ship"]
+
+
+def test_branch_that_is_slow_to_reach_its_stored_steps_delays_the_others(scenario: Scenario) -> None:
+    ready = scenario.release_file.with_suffix(".ready")
+    slow = [{"pause": str(scenario.release_file)}, CHARGE, {"wait": "pickup"}]
+    quick = [APPROVAL | {"note": "approved"}, {"if": str(ready), "then": [SHIP]}]
+    job_id = enqueue(scenario, {"parallel": [slow, quick]})
+    send_signal(scenario, job_id, "approval")
+    first = scenario.worker()
+    first.wait_for_event("noted", label="approved")
+    scenario.release()
+    until("the last wait to open", lambda: "pickup" in step_statuses(scenario, job_id))
+    stop(first)
+
+    scenario.release_file.unlink()
+    ready.touch()
+    send_signal(scenario, job_id, "pickup")
+    second = scenario.worker()
+    second.wait_for_event("noted", label="approved")
+    assert step_names(second, job_id) == []
+
+    scenario.release()
+    result_of(scenario, job_id)
+    assert step_names(second, job_id) == ["ship"]
+
+
+def test_race_that_gains_a_branch_receives_the_oldest_signal(scenario: Scenario) -> None:
+    approve: Json = {"wait": "approve"}
+    reminder: Json = {"wait": "remind"}
+    program = deploy(scenario, [{"race": [approve, reminder]}], [{"race": [approve, reminder, {"wait": "reject"}]}])
+    rejected, contested = jobs = [enqueue(scenario, program) for _ in range(2)]
+    first = scenario.worker(slots=2)
+    for job_id in jobs:
+        wait_until_suspended_at(scenario, job_id, "approve")
+    stop(first)
+
+    scenario.release()
+    for job_id, name in [(rejected, "reject"), (contested, "reject"), (contested, "approve")]:
+        send_signal(scenario, job_id, name)
+    scenario.worker()
+    for job_id in jobs:
+        assert result_of(scenario, job_id) == [[{"winner": "reject", "value": None}]]
 
 
 @pytest.mark.only("python", "python-process", "typescript")
-@pytest.mark.parametrize("names", [["deposit-1"], ["renamed-0", "renamed-1"]], ids=["shortened", "renamed"])
-def test_continuation_that_would_skip_received_signal_fails_until_rollback(scenario: Scenario, names: list[str]) -> None:
-    def turns(names: list[str]) -> list[Json]:
+def test_continuation_that_would_skip_received_signal_diverges_until_rollback(scenario: Scenario) -> None:
+    def turns(*names: str) -> list[Json]:
         return [{"wait": name, "signal": "deposit", "note": name} for name in names]
 
-    job_id = enqueue(scenario, deploy(scenario, turns(["deposit-0", "deposit-1"]), turns(names)), {"continue": turns(["next"])})
+    program = deploy(scenario, turns("deposit-0", "deposit-1"), turns("deposit-1"))
+    job_id = enqueue(scenario, program, {"continue": turns("next")})
     worker = scenario.worker(pending_work_ms=100)
     send_signal(scenario, job_id, "deposit", 1)
     wait_until_suspended_at(scenario, job_id, "deposit-1")
@@ -188,108 +173,8 @@ def test_continuation_that_would_skip_received_signal_fails_until_rollback(scena
     scenario.release()
     for amount in (2, 3):
         send_signal(scenario, job_id, "deposit", amount)
-    assert_failed_for(scenario, job_id, "deposit-0")
+    assert wait_until_diverged(scenario, job_id) == ["deposit-0"]
 
     scenario.release_file.unlink()
-    retry(scenario, job_id)
     assert worker.wait_for_event("noted", label="next")["value"] == 3
     assert worker.events("noted", label="deposit-1")[-1]["value"] == 2
-
-
-def test_compensation_for_failure_waits_for_children_of_other_branch(scenario: Scenario) -> None:
-    payment = {"all": "payment", "jobs": [{"kind": "echo", "queue": f"{scenario.queue}-unserved", "args": 1}]}
-    job_id = enqueue(scenario, {"parallel": [[payment], [{"wait": "review"}, {"try": [FAILING_AUDIT], "undo": [REFUND]}]]})
-    worker = scenario.worker(pending_work_ms=100)
-    wait_until_suspended_at(scenario, job_id, "payment")
-
-    send_signal(scenario, job_id, "review")
-    worker.wait_for_event("caught", name="audit")
-    scenario.wait_for_job(job_id, "to stop running", lambda job: job["status"] in ("blocked", "buried"))
-    assert step_names(worker, job_id) == ["audit"]
-
-    claim = {"worker": {"id": scenario.queue}, "queues": [f"{scenario.queue}-unserved"], "start": True}
-    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim)["jobs"]
-    finish = {"job": grant["job"]["id"], "lease": grant["lease"], "do": "finish", "outcome": "success"}
-    scenario.cluster.request("POST", "/v1/leases", {"items": [finish]})
-    assert scenario.finished_job(job_id)["status"] == "buried"
-    assert step_statuses(scenario, job_id)["refund"] == "success"
-
-
-def compensation_beside(step: Json, scenario: Scenario) -> tuple[int, Path]:
-    """Submits two branches. The first runs `step`, and the second fails and refunds once the returned file exists."""
-    gate = scenario.release_file.with_suffix(".audit")
-    saga = {"try": [{**FAILING_AUDIT, "hold": str(gate)}], "undo": [REFUND]}
-    return enqueue(scenario, {"parallel": [[step], [saga]]}), gate
-
-
-@pytest.mark.parametrize("ending", [{}, {"fail": "permanent", "catch": True}], ids=["success", "failure"])
-def test_compensation_waits_for_running_step_of_other_branch(scenario: Scenario, ending: Json) -> None:
-    job_id, gate = compensation_beside(held_step(scenario, "charge", **ending), scenario)
-    worker = scenario.worker()
-    worker.wait_for_event("step", name="charge")
-
-    gate.touch()
-    worker.wait_for_event("caught", name="audit")
-    scenario.release()
-    assert scenario.finished_job(job_id)["status"] == "buried"
-
-    steps = scenario.cluster.request("GET", f"/v1/jobs/{job_id}/steps")["steps"]
-    assert [step["name"] for step in sorted(steps, key=lambda step: step["order"])] == ["audit", "charge", "refund"]
-
-    retry(scenario, job_id)
-    assert scenario.finished_job(job_id)["status"] == "buried"
-    assert step_names(worker, job_id).count("charge") == 1
-
-
-def test_compensation_beside_endless_step_starts_with_a_warning(scenario: Scenario) -> None:
-    job_id, gate = compensation_beside(held_step(scenario, "watch"), scenario)
-    worker = scenario.worker(pending_work_ms=100)
-    worker.wait_for_event("step", name="watch")
-
-    gate.touch()
-    worker.wait_for_event("step", name="refund")
-    scenario.release()
-    scenario.finished_job(job_id)
-
-    assert [line for line in log_lines(scenario, job_id) if "other steps are still running" in line]
-
-
-def test_parent_compensates_after_its_child_with_any_type_of_step(scenario: Scenario) -> None:
-    child_program = [{"run": "charge"}, {"try": [{"wait": "approval"}], "undo": [held_step(scenario, "undo", compensation=True)]}]
-    child: Json = {"kind": "compensating_workflow", "queue": scenario.queue, "args": child_program}
-    undo: list[Json] = [
-        {"all": "notify", "jobs": [{"kind": "echo", "queue": scenario.queue, "args": 1}], "compensation": True},
-        {"sleep": "rest", "ms": 1, "compensation": True},
-        {"wait": "confirmation", "compensation": True},
-        REFUND,
-    ]
-    parent = scenario.enqueue("compensating_workflow", [{"try": [{"all": "payment", "jobs": [child]}], "undo": undo}])
-    worker = scenario.worker(slots=3)
-    wait_until_suspended_at(scenario, worker.wait_for_event("step", name="charge")["job"], "approval")
-    wait_until_suspended_at(scenario, parent, "payment")
-
-    scenario.cancel(parent)
-    worker.wait_for_event("step", name="undo")
-    assert scenario.job(parent)["status"] == "blocked"
-    assert worker.events("caught", job=parent) == []
-
-    scenario.release()
-    wait_until_suspended_at(scenario, parent, "confirmation")
-    scenario.cancel(parent)
-    send_signal(scenario, parent, "confirmation")
-    assert scenario.finished_job(parent)["status"] == "canceled"
-    assert step_statuses(scenario, parent) == {"payment": "error"} | dict.fromkeys(
-        ["notify", "rest", "confirmation", "refund"], "success"
-    )
-
-
-@pytest.mark.only("python", "python-process", "typescript")
-def test_continuation_names_children_that_it_cancels(scenario: Scenario) -> None:
-    child = {"all": "report", "jobs": [{"kind": "unserved", "queue": scenario.queue, "args": 1}]}
-    job_id = enqueue(scenario, {"parallel": [[child], [{"wait": "rollover"}, {"continue": []}]]})
-    scenario.worker(pending_work_ms=100)
-    wait_until_suspended_at(scenario, job_id, "rollover")
-
-    send_signal(scenario, job_id, "rollover")
-    result_of(scenario, job_id)
-    assert [line for line in log_lines(scenario, job_id) if "cancels the unfinished children" in line and "report" in line]

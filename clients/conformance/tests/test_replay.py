@@ -15,6 +15,8 @@ from runner.workflows import (
     send_signal,
     step_names,
     step_statuses,
+    stop,
+    suspend_as_released_worker,
     wait_until_suspended_at,
 )
 
@@ -29,16 +31,6 @@ def has_large_result(request: Request) -> bool:
     body = request.response.json()
     histories = [body.get("steps"), body.get("results"), *(grant["job"].get("steps") for grant in body.get("jobs", []))]
     return LARGE_RESULT in json.dumps(histories)
-
-
-def suspend_as_released_worker(scenario: Scenario, job_id: int, outcomes: list[Json]) -> None:
-    """Records the outcomes and opens the wait `approval`, without any receipt, as in a history that 0.13.0 has stored."""
-    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True}
-    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim | {"steps": True, "step_outcomes": True})["jobs"]
-    calls = {"record": outcomes, "suspend": [{"name": "approval", "type": "signal", "signal": "approval"}]}
-    for verb, steps in calls.items():
-        item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps}
-        assert scenario.cluster.request("POST", "/v1/leases", {"items": [item]})["results"][0]["ok"]
 
 
 def values_until_end(scenario: Scenario, job_id: int) -> list[str]:
@@ -91,25 +83,18 @@ def test_replay_repeats_no_log_line_or_progress_and_sees_same_error(scenario: Sc
     assert original["error_type"]
 
 
-def test_replay_keeps_log_lines_after_new_outcomes_and_removed_steps(scenario: Scenario) -> None:
+def test_replay_keeps_log_lines_after_new_outcomes(scenario: Scenario) -> None:
     branches = [[{"wait": name}, {"log": name}] for name in ("left", "right")]
-    concurrent = enqueue(scenario, {"parallel": branches})
-    deploy = {"if": str(scenario.release_file), "then": [{"log": "new"}], "else": [{"run": "removed"}, {"wait": "left"}]}
-    shortened = enqueue(scenario, {"log": "begin"}, {"run": "kept"}, deploy)
-    first = scenario.worker(slots=2, pending_work_ms=100)
-    for job_id in (concurrent, shortened):
-        wait_until_suspended_at(scenario, job_id, "left")
-    first.send("stop")
-    first.assert_stops_cleanly()
+    job_id = enqueue(scenario, {"parallel": branches})
+    first = scenario.worker(pending_work_ms=100)
+    wait_until_suspended_at(scenario, job_id, "left")
+    stop(first)
 
-    scenario.release()
-    for job_id, name in [(concurrent, "left"), (concurrent, "right"), (shortened, "left")]:
+    for name in ("left", "right"):
         send_signal(scenario, job_id, name)
     scenario.worker()
-    for job_id in (concurrent, shortened):
-        result_of(scenario, job_id)
-    assert {"left", "right"} <= set(log_lines(scenario, concurrent))
-    assert [line for line in log_lines(scenario, shortened) if line in ("begin", "new")] == ["begin", "new"]
+    result_of(scenario, job_id)
+    assert {"left", "right"} <= set(log_lines(scenario, job_id))
 
 
 @pytest.mark.only("python", "python-process", "typescript")
@@ -196,19 +181,6 @@ def test_replay_after_worker_without_receipts_withholds_no_value(scenario: Scena
 
 
 @pytest.mark.only("python", "python-process", "typescript")
-def test_replay_sends_new_value_although_removed_step_leaves_count_equal(scenario: Scenario) -> None:
-    before: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
-    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": before}
-    job_id = enqueue(scenario, deploy, {"emit": "moved"}, {"run": "kept"}, {"wait": "review"}, {"emit": "end"})
-    scenario.worker(pending_work_ms=100)
-    wait_until_suspended_at(scenario, job_id, "review")
-
-    scenario.release()
-    send_signal(scenario, job_id, "review")
-    assert values_until_end(scenario, job_id) == ["old", "old", "moved", "new", "moved", "end"]
-
-
-@pytest.mark.only("python", "python-process", "typescript")
 def test_replay_repeats_no_value_whose_content_differs(scenario: Scenario) -> None:
     def changing(label: str) -> Json:
         return {"if": str(scenario.release_file), "then": [{"emit": f"{label} again"}], "else": [{"emit": label}]}
@@ -220,18 +192,6 @@ def test_replay_repeats_no_value_whose_content_differs(scenario: Scenario) -> No
     scenario.release()
     send_signal(scenario, job_id, "review")
     assert values_until_end(scenario, job_id) == ["begin", "drafted", "end"]
-
-
-@pytest.mark.only("python", "python-process", "typescript")
-def test_replay_sends_value_that_takes_place_of_removed_value_and_wait(scenario: Scenario) -> None:
-    deploy = {"if": str(scenario.release_file), "then": [], "else": [{"emit": "old"}, {"wait": "review"}]}
-    job_id = enqueue(scenario, {"emit": "begin"}, {"run": "kept"}, deploy, {"emit": "end"})
-    worker = scenario.worker()
-    wait_until_suspended_at(scenario, job_id, "review")
-
-    scenario.release()
-    send_signal(scenario, job_id, "review")
-    assert worker.ok("stream", job=job_id)["values"] == ["begin", "old", "end"]
 
 
 @pytest.mark.only("python", "python-process", "typescript")
@@ -251,47 +211,3 @@ def test_workflow_that_released_worker_suspended_resumes(scenario: Scenario) -> 
     worker = scenario.worker()
     assert result_of(scenario, job_id) == [1, {"failed": "pay", "timed_out": False, "children": []}, True, 2]
     assert step_names(worker, job_id) == ["ship"]
-
-
-@pytest.mark.only("python", "python-process", "typescript")
-@pytest.mark.parametrize("ending", ["suspension", "crash"])
-def test_replay_sends_value_of_late_branch_although_deploy_leaves_count_equal(scenario: Scenario, ending: str) -> None:
-    old_code: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
-    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": old_code}
-    late: list[Json] = [{"pause": str(scenario.release_file)}, {"emit": "late"}]
-    rest: list[Json] = [{"parallel": [late, [{"wait": "review"}]]}] if ending == "suspension" else late
-    job_id = enqueue(scenario, deploy, *rest, {"run": "kept"}, {"emit": "end"}, lease_ms=1000)
-
-    first = scenario.worker(pending_work_ms=100)
-    last_step = "review" if ending == "suspension" else "removed"
-    scenario.wait_for_job(job_id, "to store its last step", lambda _: last_step in step_statuses(scenario, job_id))
-    if ending == "suspension":
-        wait_until_suspended_at(scenario, job_id, "review")
-    first.close()
-
-    scenario.release()
-    send_signal(scenario, job_id, "review")
-    scenario.worker()
-    assert values_until_end(scenario, job_id) == ["old", "old", "new", "late", "end"]
-
-
-@pytest.mark.only("python", "python-process", "typescript")
-def test_replay_sends_value_of_slower_branch_although_deploy_leaves_count_equal(scenario: Scenario) -> None:
-    gate = scenario.release_file.with_suffix(".gate")
-    old_code: list[Json] = [{"emit": "old"}, {"emit": "old"}, {"run": "removed"}]
-    faster: list[Json] = [{"pause": str(gate)}, {"emit": "early"}, {"run": "first"}]
-    announcement: Json = {"if": str(gate), "then": [], "else": [], "note": "branches"}
-    slower: list[Json] = [announcement, {"pause": str(scenario.release_file)}, {"emit": "late"}]
-    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": old_code}
-    job_id = enqueue(scenario, deploy, {"parallel": [faster, slower]}, {"run": "kept"}, {"emit": "end"}, lease_ms=1000)
-
-    # Both branches work outside steps, so no step is awaited when the faster one continues.
-    first = scenario.worker()
-    first.wait_for_event("noted", label="branches")
-    gate.touch()
-    scenario.wait_for_job(job_id, "to store its last step", lambda _: step_statuses(scenario, job_id).get("first") == "success")
-    first.close()
-
-    scenario.release()
-    scenario.worker()
-    assert {"new", "late"} <= set(values_until_end(scenario, job_id))

@@ -10,12 +10,10 @@ from runner.workflows import (
     DAY_MS,
     enqueue,
     held_step,
-    log_lines,
     result_of,
     send_signal,
     step_names,
     step_statuses,
-    wait_until_suspended_at,
 )
 
 #: Longer than the second for which a run lingers.
@@ -65,11 +63,12 @@ def test_pending_work_that_finishes_keeps_run_from_suspending(scenario: Scenario
     assert step_names(worker, job_id) == ["ask"]
 
 
-def test_pending_work_that_outlasts_its_limit_is_logged_and_changes_no_outcome(scenario: Scenario) -> None:
+def test_pending_work_that_outlasts_its_limit_changes_no_outcome(scenario: Scenario) -> None:
     job_id = enqueue(scenario, ask_and_wait(scenario))
-    scenario.worker(pending_work_ms=BEYOND_LINGERING_MS)
-    wait_until_suspended_at(scenario, job_id, "answer")
-    assert any("step" in line for line in log_lines(scenario, job_id))
+    scenario.worker(pending_work_ms=100)
+    until("the wait to open", lambda: step_statuses(scenario, job_id))
+    # A client that can only estimate pending work suspends during this time.
+    let_time_pass(BEYOND_LINGERING_MS)
 
     scenario.release()
     send_signal(scenario, job_id, "answer", "yes")

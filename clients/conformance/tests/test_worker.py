@@ -7,7 +7,7 @@ from runner.messages import Request, Response, api_error, has_grant
 from runner.polling import until
 from runner.scenario import Scenario
 
-KINDS = {"echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow", "compensating_workflow"}
+KINDS = {"echo", "fail", "crash", "snooze", "hold", "report", "block", "exit", "workflow"}
 
 
 def reject_lease_calls(scenario: Scenario, field: str) -> None:
