@@ -7,6 +7,7 @@ from enum import Enum
 class Situation(Enum):
     LONG_CHAIN = "a chain of three jobs"
     PAGED_HISTORY = "a history of several pages on a new worker"
+    DIVERGENCE = "a diverged workflow"
     REDIRECTED_RETRY = "a lost response followed by a redirect"
     LATE_RESULT = "a late result"
     FAIR_RESTART = "a fair queue across a restart"

@@ -6,6 +6,7 @@ import signal
 import subprocess
 from collections.abc import Callable
 from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
 
 from joined_cluster import JoinedCluster
@@ -97,6 +98,11 @@ class Deployment:
         #: The web process of each language.
         self.callers = {name: resources.enter_context(closing(self._driver(name, web_token))) for name in self._clients}
         self.workers = self.start_workers()
+        for language in self._clients:
+            # Each queue is in the middle of a rolling deploy, which only the instruction `version` notices.
+            name = f"{language}-next"
+            worker = Worker(partial(self._library_worker, language, {}, name, version=1))
+            self.workers[name] = resources.enter_context(closing(worker))
 
     def start_workers(self, **options: int) -> dict[str, Worker]:
         """Starts one more worker for each queue. The options apply to the workers of the libraries."""
@@ -109,11 +115,11 @@ class Deployment:
         return driver
 
     def _start_worker(self, queue: str, options: dict[str, int]) -> Worker:
-        worker = Worker(self._command_worker if queue == COMMAND_QUEUE else lambda: self._library_worker(queue, options))
+        worker = Worker(self._command_worker if queue == COMMAND_QUEUE else lambda: self._library_worker(queue, options, queue))
         return self._resources.enter_context(closing(worker))
 
-    def _library_worker(self, language: str, options: dict[str, int]) -> Driver:
-        driver = self._driver(language, self._worker_token)
+    def _library_worker(self, language: str, options: dict[str, int], name: str, version: int = 0) -> Driver:
+        driver = self._driver(language, self._worker_token, name, version)
         timeouts = {"grace_ms": 500, "lease_ms": LEASE_MS, "pending_work_ms": PENDING_WORK_MS}
         driver.ok("work", queue=language, slots=SLOTS, **timeouts, **options)
         return driver
@@ -125,9 +131,10 @@ class Deployment:
         with (self.directory / f"{COMMAND_QUEUE}.log").open("ab") as log:
             return subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
 
-    def _driver(self, language: str, token_file: Path) -> Driver:
-        with (self.directory / f"{language}.log").open("ab") as log:
-            return Driver(driver_command(self._clients[language]), self._environment(token_file), self.history.add_event, log)
+    def _driver(self, language: str, token_file: Path, log_name: str = "", version: int = 0) -> Driver:
+        environment = self._environment(token_file) | {"CONFORMANCE_VERSION": str(version)}
+        with (self.directory / f"{log_name or language}.log").open("ab") as log:
+            return Driver(driver_command(self._clients[language]), environment, self.history.add_event, log)
 
     def _environment(self, token_file: Path) -> dict[str, str]:
         return self.cluster.client_environment(token_file) | {

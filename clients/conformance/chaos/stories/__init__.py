@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from ..harness.story import STREAM_LANGUAGES, Story
 from ..promises import Promise
-from . import commands, deploys, leases, programs, sagas, signals
+from . import commands, deploys, edits, leases, programs, sagas, signals
 
 LANGUAGES = ("python", "typescript", "go", "rust")
 
@@ -22,10 +22,10 @@ class Plot(NamedTuple):
 
 
 PLOTS = [
-    Plot(sagas.canceled_saga, Promise.COMPENSATION, 6),
-    Plot(sagas.failing_saga, Promise.COMPENSATION, 3),
-    Plot(sagas.redeployed_saga, Promise.COMPENSATION, 2),
-    Plot(sagas.nested_sagas, Promise.COMPENSATION, lists_jobs=True),
+    Plot(sagas.canceled_saga, Promise.UNDO, 4),
+    Plot(sagas.failing_saga, Promise.UNDO, 3),
+    Plot(edits.edited_workflow, Promise.FAITHFUL_REPLAYS, 4),
+    Plot(sagas.nested_sagas, Promise.UNDO, lists_jobs=True),
     Plot(signals.cart, Promise.ORDERED_SIGNALS, 2),
     Plot(signals.renamed_wait, Promise.ORDERED_SIGNALS),
     Plot(signals.batcher, Promise.NO_LOST_SIGNALS, lists_jobs=True),
@@ -44,4 +44,4 @@ PLOTS = [
     Plot(deploys.declared_queue, Promise.ATOMIC_DEPLOYS, languages=("python",)),
 ]
 #: These would starve the other stories, so only a soak plays them, one at a time after the faults.
-HEAVY_PLOTS = [Plot(sagas.saga_with_full_history, Promise.COMPENSATION), Plot(programs.long_history, Promise.DURABLE_STEPS)]
+HEAVY_PLOTS = [Plot(sagas.saga_with_full_history, Promise.UNDO), Plot(programs.long_history, Promise.DURABLE_STEPS)]

@@ -12,6 +12,7 @@ from ..harness.deployment import EPHEMERAL_QUEUE, PENDING_WORK_MS
 from ..harness.story import STREAM_LANGUAGES, Story
 from ..promises import Promise
 from ..situations import Situation
+from .effects import check_no_repeats
 from .signals import NAMES, any_signal
 
 HOUR_MS = 3_600_000
@@ -64,10 +65,9 @@ class Program:
 
 def branches(story: Story) -> None:
     program = Program(story, ["run", "run", "flaky", "wait", "wait", "sleep", "sleep", "pause", "child", "deleted-child"])
-    removed_by_deploy = {"if": story.gate("deploy"), "then": [], "else": [{"run": "obsolete"}]}
     old_values = [{"emit": "old"}] * story.random.choice([0, 2, 3])
     changed_by_deploy = {"if": story.gate("deploy"), "then": [{"emit": "new", "note": "new"}], "else": old_values}
-    instructions = [changed_by_deploy, removed_by_deploy, *program.instructions]
+    instructions = [changed_by_deploy, *program.instructions]
     job = story.submit(story.spec(instructions, retries=1000, backoff={"base_ms": 700, "cap_ms": 700}))
 
     story.reaches(job, "started")
@@ -153,10 +153,7 @@ def long_history(story: Story) -> None:
         story.result(job)
         story.until("the handler's last event", lambda: story.events(job, "step", name="last"))
 
-    # A step's result is the lease under which it ran.
-    recorded = story.steps(job)
-    repeated = [event["name"] for event in story.events(job, "step") if event["lease"] > recorded[event["name"]]["result"]]
-    story.expect(Promise.DURABLE_STEPS, not repeated, f"{repeated} ran again after they had committed")
+    check_no_repeats(story, job)
 
     replay = f"/v1/jobs/{job}/replay"
     if story.deployment.client_network.requests(lambda request: request.path == replay and "after" in request.query):
@@ -213,12 +210,7 @@ def _check_stream(story: Story, job: int, program: Program) -> None:
 
 
 def _check_steps(story: Story, job: int, program: Program) -> None:
-    steps = story.steps(job)
-    for name in program.names("run"):
-        leases = [event["lease"] for event in story.events(job, "step", name=name)]
-        is_repeated = len(set(leases)) < len(leases) or any(lease > steps[name]["result"] for lease in leases)
-        story.expect(Promise.DURABLE_STEPS, not is_repeated, f"{name} ran again after it had committed")
-
+    check_no_repeats(story, job)
     if parents := program.names("child"):
         children = story.find_jobs(queue=story.language, name=story.key)
         story.expect(Promise.DURABLE_STEPS, len(children) == len(parents), f"{parents} submitted {len(children)} children")

@@ -1,8 +1,7 @@
-"""Workflows with an undo list, which fail or are canceled at a random moment."""
+"""Workflows whose steps have undos, which fail or are canceled at a random moment."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 
 from runner.messages import Json
 from runner.scenario import FINAL_STATUSES
@@ -11,6 +10,7 @@ from runner.workflows import DAY_MS
 from ..harness.api import Rejected
 from ..harness.story import Story
 from ..promises import Promise
+from .effects import check_no_repeats, check_undos
 
 UNKNOWN_JOB = 10**15
 FAILING_STEPS: list[Json] = [
@@ -22,8 +22,6 @@ FAILING_STEPS: list[Json] = [
     {"all": "failing", "jobs": [{"kind": "echo", "queue": "default", "depends": [[UNKNOWN_JOB, ["success"]]]}]},
 ]
 UNSERVED_QUEUE = "unserved"
-#: A history with three such signals has several pages.
-LARGE_SIGNAL_BYTES = 1_500_000
 
 
 def failing_saga(story: Story) -> None:
@@ -31,7 +29,7 @@ def failing_saga(story: Story) -> None:
     for stage in saga.stages:
         saga.reach(stage)
         saga.release(stage)
-    saga.follow_compensation()
+    saga.follow_undos()
     saga.check()
 
 
@@ -49,52 +47,8 @@ def saga_with_full_history(story: Story) -> None:
             for _ in range(100):
                 story.api.call("POST", f"/v1/jobs/{saga.job}/signals", {"name": "filler", "value": "x" * size})
     saga.release(last)
-    saga.follow_compensation()
+    saga.follow_undos()
     saga.check()
-
-
-def redeployed_saga(story: Story) -> None:
-    """A deploy adds, removes or reorders the finished steps of a waiting saga, which is then canceled."""
-    steps: list[Json] = [{"run": f"book-{index}"} for index in range(3)]
-    after = story.random.sample(steps, story.random.randint(1, 3))
-    for index in range(story.random.randint(0, 2)):
-        added: list[Json] = [{"run": f"added-{index}"}, {"sleep": f"added-{index}", "ms": 1}]
-        after.insert(story.random.randint(0, len(after)), story.random.choice(added))
-    documents: list[Json] = [{"wait": f"document-{index}"} for index in range(3 if story.chance(0.15) else 0)]
-
-    def guarded(instructions: list[Json]) -> list[Json]:
-        """The refund covers everything after the last booking."""
-        start = 1 + max(index for index, step in enumerate(instructions) if step in steps)
-        body = [*instructions[start:], {"wait": "approval"}]
-        return [*instructions[:start], {"try": body, "undo": [{"run": "refund", "compensation": True}]}]
-
-    program: list[Json] = [*documents, {"if": story.gate("deploy"), "then": guarded(after), "else": guarded(steps)}]
-    job = story.submit(story.spec(program, kind="compensating_workflow"))
-    for document in documents:
-        story.signal(job, document["wait"], "x" * LARGE_SIGNAL_BYTES)
-    story.until("the saga to wait", lambda: "approval" in story.steps(job) or story.job(job)["status"] in FINAL_STATUSES)
-    story.suspends(job)
-    story.excuse_losses(job)
-
-    story.open("deploy")
-    story.request("POST", f"/v1/jobs/{job}/cancel", {})
-    view = story.finished(job)
-    story.excuse_losses(job)
-
-    # A new step could follow a removed wait, so it must not start before the handler has called every booking.
-    additions = [index for index, step in enumerate(after) if step not in steps]
-    if additions and additions[0] < len(steps):
-        error = str(view["ops"][0]["history"][-1]["error"]) if view["status"] == "buried" else ""
-        story.expect(Promise.COMPENSATION, "cannot compensate" in error, f"the saga is {view['status']}: {error}")
-        Path(story.gate("deploy")).unlink()
-        story.request("POST", f"/v1/jobs/{job}/retry", {})
-
-    status = story.finished(job)["status"]
-    story.excuse_losses(job)
-    refund = story.steps(job).get("refund", {}).get("status")
-    story.expect(
-        Promise.COMPENSATION, (status, refund) == ("canceled", "success"), f"the saga is {status}, and its refund {refund}"
-    )
 
 
 def nested_sagas(story: Story) -> None:
@@ -102,9 +56,8 @@ def nested_sagas(story: Story) -> None:
     depth = story.random.randint(2, 3)
     stage: Json = {"wait": "approval"}
     for level in range(depth):
-        undo = {"run": "undo", "hold": story.gate(f"undo-{level}"), "compensation": True}
-        program: list[Json] = [{"run": "book"}, {"try": [stage], "undo": [undo]}]
-        spec = story.spec(program, kind="compensating_workflow", unique=f"{story.key}-{level}")
+        book = {"run": "book", "undo": {"hold": story.gate(f"undo-{level}")}}
+        spec = story.spec([book, stage], unique=f"{story.key}-{level}")
         stage = {"all": "child", "jobs": [spec]}
     root = story.submit(spec)
 
@@ -114,12 +67,12 @@ def nested_sagas(story: Story) -> None:
     story.request("POST", f"/v1/jobs/{root}/cancel", {})
 
     for level, job in enumerate(jobs):
-        has_begun = story.reaches(job, "step", name="undo")
+        has_begun = story.reaches(job, "undo")
         story.excuse_losses(job)
-        story.expect(Promise.COMPENSATION, has_begun, f"saga {job} did not compensate")
+        story.expect(Promise.UNDO, has_begun, f"saga {job} undid nothing")
         story.hesitate(0.3)
-        early = [parent for parent in jobs[level + 1 :] if story.events(parent, "caught")]
-        story.expect(Promise.COMPENSATION, not early, f"the sagas {early} compensated before their descendant {job}")
+        early = [parent for parent in jobs[level + 1 :] if story.events(parent, "undo")]
+        story.expect(Promise.UNDO, not early, f"the sagas {early} were undone before their descendant {job}")
         story.open(f"undo-{level}")
     story.finished(root)
 
@@ -144,7 +97,7 @@ def canceled_saga(story: Story) -> None:
 
     for stage in later if is_released_first else [current, *later]:
         saga.release(stage)
-    saga.follow_compensation()
+    saga.follow_undos()
     saga.check()
 
     # A handler that is between two steps may start the second before its worker hears of the cancellation.
@@ -154,7 +107,7 @@ def canceled_saga(story: Story) -> None:
 
 
 class Saga:
-    """Each stage and each undo step lasts until the story releases it, so the story knows where the handler is."""
+    """Each stage and each undo lasts until the story releases it, so the story knows where the handler is."""
 
     def __init__(self, story: Story, failing_step: Json | None) -> None:
         self._story = story
@@ -167,9 +120,8 @@ class Saga:
             *story.random.choices(["run", "wait", "pause", "race", "child"], [3, 5, 2, 1, 1], k=story.random.randint(1, 2)),
         ]
         self.stages = [self._stage(type_, f"{type_}-{index}") for index, type_ in enumerate(types)]
-        self._undo = [self._stage("run", f"undo-{index}") | {"compensation": True} for index in range(story.random.randint(1, 3))]
         body = [*self.stages, failing_step] if failing_step else self.stages
-        spec = story.spec([{"try": body, "undo": self._undo}], kind="compensating_workflow")
+        spec = story.spec(body)
 
         if story.chance(0.3):
             self._root = story.submit(story.spec([{"all": "saga", "jobs": [spec | {"unique": story.key, "grace_s": 1}]}]))
@@ -226,18 +178,27 @@ class Saga:
         yield
         if story.chance(0.5):
             claim = {"worker": {"id": story.key}, "ids": [self.job], "lease_ms": 100, "steps": True, "step_outcomes": True}
+            claim |= {"undo": True, "start": story.chance(0.5)}
             try:
-                story.request("POST", "/v1/claim", claim | {"start": story.chance(0.5)}, story.deployment.worker_api)
+                story.request("POST", "/v1/claim", claim, story.deployment.worker_api)
             except Rejected:
                 assert story.job(self.job)["status"] != "queued", "a worker cannot claim the queued job"
         story.until("the lease to expire", lambda: self._move(story.language) or story.job(self.job)["status"] in FINAL_STATUSES)
 
-    def follow_compensation(self) -> None:
-        for step in self._undo:
-            if self._story.reaches(self.job, "step", name=step["run"]) and self._story.chance(0.3):
-                self.cancel()
-                self._story.hesitate(0.3)
-            self.release(step)
+    def follow_undos(self) -> None:
+        story = self._story
+        released: set[str] = set()
+        for _ in story.polls(f"job {self.job} to end"):
+            if story.job(self.job)["status"] in FINAL_STATUSES:
+                return
+            for name in {event["name"] for event in story.events(self.job, "undo")} - released:
+                is_shown = self._is_forced or story.steps(self.job)[name].get("undo") == "pending"
+                story.expect(Promise.UNDO, is_shown, f"the running undo of {name} is not shown as pending")
+                if story.chance(0.3):
+                    self.cancel()
+                    story.hesitate(0.3)
+                story.open(f"undo-{name}")
+                released.add(name)
 
     def check(self) -> None:
         story = self._story
@@ -247,26 +208,13 @@ class Saga:
             return
         story.excuse_losses(self.job)
 
-        done = {name for name, step in story.steps(self.job).items() if step["status"] == "success"}
-        errors = story.events(self.job, "caught")
+        check_no_repeats(story, self.job)
+        check_undos(story, self.job, {stage["note"] for stage in self.stages if "undo" in stage})
         if status == "success":
-            story.expect(Promise.COMPENSATION, not errors and not self._failing_step, "the saga succeeded despite an error")
-            return
-
-        skipped = [step["run"] for step in self._undo if step["run"] not in done]
-        cause = str(self._failing_step or "a cancellation")[:100]
-        story.expect(Promise.COMPENSATION, not skipped, f"after {cause}, the saga ended as {status} without {skipped}")
-        story.expect(Promise.COMPENSATION, self._failing_step or self._is_canceled, "a healthy saga did not succeed")
-        story.expect(Promise.COMPENSATION, self._failing_step or status == "canceled", f"a canceled saga ended as {status}")
-
-        if not self._failing_step:
-            expected = "canceled"
-        elif "wait" in self._failing_step:
-            expected = "timeout"
+            story.expect(Promise.UNDO, not self._failing_step, "the saga succeeded despite an error")
         else:
-            expected = "failed"
-        classes = {error.get("class") for error in errors}
-        story.expect(Promise.COMPENSATION, classes <= {expected}, f"the error's class was {classes} instead of {expected}")
+            story.expect(Promise.UNDO, self._failing_step or self._is_canceled, "a healthy saga did not succeed")
+            story.expect(Promise.UNDO, self._failing_step or status == "canceled", f"a canceled saga ended as {status}")
 
     def _stage(self, type_: str, name: str) -> Json:
         gate = self._story.gate(name)
@@ -277,7 +225,8 @@ class Saga:
             "race": {"race": [{"wait": name}, {"sleep": f"{name}-deadline", "ms": DAY_MS}]},
             "child": {"all": name, "jobs": [{"kind": "hold", "queue": self._story.language, "args": {"path": gate}}]},
         }
-        return stages[type_] | {"note": name}
+        undo = {"undo": {"hold": self._story.gate(f"undo-{name}")}} if type_ in ("run", "child") else {}
+        return stages[type_] | undo | {"note": name}
 
     def _move(self, queue: str) -> bool:
         """Returns false if the job cannot be edited, because it is running or has finished."""

@@ -1,9 +1,11 @@
 """Workflows that receive numbered signals from one sender, so the order of arrival is known."""
 
 from collections import Counter
+from contextlib import suppress
 
 from runner.messages import Json
 
+from ..harness.api import Rejected
 from ..harness.story import JOB_DEFAULTS, Story
 from ..promises import Promise
 from ..situations import Situation
@@ -47,7 +49,7 @@ def cart(story: Story) -> None:
 
 
 def renamed_wait(story: Story) -> None:
-    """A deploy renames the waits at which a workflow is suspended."""
+    """A deploy renames the waits at which a workflow is suspended, and its owner accepts the new code."""
     versions = {"then": [any_signal(story, "new")], "else": [any_signal(story, "old")]}
     job = story.submit(story.spec([{"if": story.gate("deploy"), **versions}]))
     story.suspends(job)
@@ -58,6 +60,12 @@ def renamed_wait(story: Story) -> None:
         story.signal(job, story.random.choice(NAMES), number)
         story.hesitate(0.2)
 
+    def accept_code() -> object:
+        with suppress(Rejected):
+            return story.request("POST", f"/v1/jobs/{job}/retry", {"accept_code": True})
+        return None
+
+    story.until("the job to diverge", accept_code)
     received = story.result(job)[0][0]["value"]
     story.expect(Promise.ORDERED_SIGNALS, received == 0, f"after a deploy, the first signal to be received was {received}")
 
@@ -97,7 +105,7 @@ def batcher(story: Story) -> None:
 
 def failed_recipient(story: Story) -> None:
     """A signal with a spec finds a failed job under its key."""
-    policy = story.random.choice(["keep", "retry_failed", "add_if_failed"])
+    policy = story.random.choice(["keep", "retry_failed"])
     spec = story.spec([{"run": "connect", "fail": "permanent", "unless": story.gate("repair")}, {"wait": "message"}])
     failed = story.submit(spec | {"unique": story.key})
     story.finished(failed)
