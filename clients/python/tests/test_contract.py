@@ -170,12 +170,12 @@ def check_leases(contract: Contract) -> None:
     for stream in ("Stdout", "Stderr"):
         upload = invoke(f"keep{stream}", job, body=b"a\xff", lease=lease, last="true", **from_start)
         assert upload["next"] == 2
-    chunks = [{"job": job, "lease": held, "stderr": False, "from": 0, "data": "a"} for held in (lease, lease + 1)]
-    assert invoke("keepChunks", body={"chunks": chunks})["next"] == [2, None]
         invoke(f"keep{stream}", job, body=b"a", lease=lease + 1, expect=409)
         invoke(f"read{stream}", job, headers={"range": "bytes=-1"}, expect=206)
         invoke(f"read{stream}", job, headers={"range": "bytes=9-"}, expect=416)
         invoke(f"read{stream}", job, op=0, attempt=1, **from_start)
+    chunks = [{"job": job, "lease": held, "stderr": False, "from": 0, "data": "a"} for held in (lease, lease + 1)]
+    assert invoke("keepChunks", body={"chunks": chunks})["next"] == [2, None]
 
     invoke("showJob", job)
     invoke("whyJob", job)
