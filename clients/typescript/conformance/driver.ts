@@ -15,7 +15,6 @@ import {
   Raftq,
   RaftqError,
   Snooze,
-  StepCanceledError,
   StepFailedError,
   StepTimedOutError,
   type Worker,
@@ -41,17 +40,27 @@ interface JobFields {
   depends?: [number | string, FinalStatus[]][];
 }
 
-interface RunInstruction {
-  run: string;
-  result?: unknown;
+/** What the code of a step or an undo does. */
+interface Code {
   fail?: "retryable" | "permanent" | "exit" | "oversized" | "unencodable";
   unless?: string;
   hold?: string;
   reason?: string;
   data?: unknown;
+}
+
+interface RunInstruction extends Code {
+  run: string;
+  result?: unknown;
   timeout_ms?: number;
   retries?: number;
-  compensation?: boolean;
+  submit?: JobFields;
+  undo?: Code;
+}
+
+interface Branches {
+  then?: Instruction[];
+  else?: Instruction[];
 }
 
 interface FailArguments {
@@ -63,9 +72,9 @@ interface FailArguments {
 
 type StepInstruction =
   | RunInstruction
-  | { all: string; jobs: JobFields[]; compensation?: boolean }
-  | { sleep: string; ms: number; compensation?: boolean }
-  | { wait: string; signal?: string; timeout_ms?: number; compensation?: boolean };
+  | { all: string; jobs: JobFields[]; undo?: Code }
+  | { sleep: string; ms: number }
+  | { wait: string; signal?: string; timeout_ms?: number };
 
 type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean; note?: string } & (
   | StepInstruction
@@ -76,8 +85,11 @@ type Instruction = { catch?: boolean; compensate?: string; swallow?: boolean; no
   | { log: string }
   | { emit: string }
   | { continue: Instruction[] }
-  | { try: Instruction[]; undo: Instruction[] }
-  | { if: string; then: Instruction[]; else: Instruction[] }
+  | { try: Instruction[]; except?: Instruction[] }
+  | (({ if: string } | { changed: string } | { version: number }) & Branches)
+  | { submit: JobFields }
+  | { bug: string }
+  | { spawn: Instruction[]; until: string }
 );
 
 type Request = { id: number } & (
@@ -88,7 +100,7 @@ type Request = { id: number } & (
   | { op: "wait"; job: number; timeout_ms: number }
   | { op: "signal"; job: number; name: string; value: unknown; key?: string }
   | { op: "signal_unique"; unique: string; name: string; value: unknown; job?: JobFields }
-  | { op: "retry"; job: number; from_step: string }
+  | { op: "retry"; job: number; from_step?: string; accept_code?: boolean }
   | { op: "group_results"; group: string }
   | { op: "schedule"; name: string; cron: string; job: JobFields }
   | {
@@ -105,6 +117,7 @@ type Request = { id: number } & (
 );
 
 const timeoutMs = Number(process.env.CONFORMANCE_TIMEOUT_MS ?? 10_000);
+const version = Number(process.env.CONFORMANCE_VERSION ?? 0);
 const raftq = new Raftq({ timeoutMs });
 const clientsByToken = new Map<string, Raftq>();
 let worker: Worker | undefined;
@@ -166,7 +179,7 @@ async function execute(request: Request): Promise<object> {
       return { job: id, created: !existed };
     }
     case "retry":
-      await raftq.job(request.job).retry({ fromStep: request.from_step });
+      await raftq.job(request.job).retry({ fromStep: request.from_step, acceptCode: request.accept_code });
       return {};
     case "group_results": {
       const results = [];
@@ -262,8 +275,7 @@ function addHandlers(target: Worker): Worker {
         else blockFor(FILE_POLL_MS);
       }
     })
-    .handle(defineJob<Instruction[]>("workflow"), followAll)
-    .handle(defineJob<Instruction[]>("compensating_workflow"), followAll, { compensateOnCancel: true });
+    .handle(defineJob<Instruction[]>("workflow"), followAll);
 }
 
 function toError({ message, permanent, cause, members }: FailArguments): Error {
@@ -306,25 +318,21 @@ async function followAndHandleErrors(instruction: Instruction, job: ActiveJob): 
   }
 }
 
-async function followOrUndo(instructions: Instruction[], undo: Instruction[], job: ActiveJob): Promise<unknown> {
+async function followOrRecover(instructions: Instruction[], recovery: Instruction[], job: ActiveJob): Promise<unknown> {
   try {
     return await followAll(instructions, job);
   } catch (error) {
     if (!(error instanceof StepFailedError)) throw error;
     reportCaught(error, job);
-    await followAll(undo, job);
+    await followAll(recovery, job);
     throw error;
   }
 }
 
 function reportCaught(failure: StepFailedError, job: ActiveJob): void {
   const { step: name, error, errorType, reason, data } = failure;
-  emit({ event: "caught", job: job.id, name, error, error_type: errorType, reason, data, class: classOf(failure) });
-}
-
-function classOf(failure: StepFailedError): string {
-  if (failure instanceof StepTimedOutError) return "timeout";
-  return failure instanceof StepCanceledError ? "canceled" : "failed";
+  const type = failure instanceof StepTimedOutError ? "timeout" : "failed";
+  emit({ event: "caught", job: job.id, name, error, error_type: errorType, reason, data, class: type });
 }
 
 async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown> {
@@ -335,8 +343,17 @@ async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown
   if ("continue" in instruction) {
     return job.continueAs(defineJob(job.kind).with(instruction.continue, { queue: job.queue }));
   }
-  if ("try" in instruction) return followOrUndo(instruction.try, instruction.undo, job);
-  if ("if" in instruction) return followAll(existsSync(instruction.if) ? instruction.then : instruction.else, job);
+  if ("try" in instruction) return followOrRecover(instruction.try, instruction.except ?? [], job);
+  if ("if" in instruction) return followBranch(existsSync(instruction.if), instruction, job);
+  if ("changed" in instruction) return followBranch(await job.changed(instruction.changed), instruction, job);
+  if ("version" in instruction) return followBranch(version >= instruction.version, instruction, job);
+  if ("bug" in instruction) throw new Error(instruction.bug);
+  if ("spawn" in instruction) {
+    followAll(instruction.spawn, job).catch(() => undefined);
+    return untilFileExists(instruction.until, job.signal);
+  }
+  if ("run" in instruction) return callStep(instruction, job);
+  if ("submit" in instruction) return submit(instruction.submit);
   if ("log" in instruction) {
     job.log(instruction.log);
     return job.progress(instruction.log);
@@ -348,6 +365,15 @@ async function follow(instruction: Instruction, job: ActiveJob): Promise<unknown
   return { winner, value: value ?? null };
 }
 
+function followBranch(condition: boolean, branches: Branches, job: ActiveJob): Promise<unknown[]> {
+  return followAll((condition ? branches.then : branches.else) ?? [], job);
+}
+
+async function submit(fields: JobFields): Promise<void> {
+  const { definition, payload, options } = toRequest(fields, []);
+  await raftq.submit(definition, payload, options);
+}
+
 function nameOf(instruction: StepInstruction): string {
   if ("run" in instruction) return instruction.run;
   if ("all" in instruction) return instruction.all;
@@ -355,34 +381,47 @@ function nameOf(instruction: StepInstruction): string {
 }
 
 function callStep(instruction: StepInstruction, job: ActiveJob): Promise<unknown> {
-  const { compensation } = instruction;
-  if ("sleep" in instruction) return job.sleep(instruction.sleep, instruction.ms, { compensation });
+  if ("sleep" in instruction) return job.sleep(instruction.sleep, instruction.ms);
   if ("wait" in instruction) {
-    return job.waitFor(instruction.wait, {
-      signalName: instruction.signal,
-      timeoutMs: instruction.timeout_ms,
-      compensation,
-    });
+    return job.waitFor(instruction.wait, { signalName: instruction.signal, timeoutMs: instruction.timeout_ms });
   }
+
+  const { undo: code } = instruction;
+  const undo = code && ((result: unknown) => runUndo(nameOf(instruction), code, result, job));
   if ("all" in instruction) {
     const requests = instruction.jobs.map((child) => toRequest(child, []));
-    return job.all(instruction.all, requests, { compensation });
+    return job.all(instruction.all, requests, { undo });
   }
   const { timeout_ms: timeLimitMs, retries } = instruction;
-  return job.step(instruction.run, () => runStep(instruction, job), { timeLimitMs, retries, compensation });
+  return job.step(instruction.run, () => runStep(instruction, job), { timeLimitMs, retries, undo });
 }
 
 async function runStep(instruction: RunInstruction, job: ActiveJob): Promise<unknown> {
-  const { run: name, result = job.lease, fail, unless = "", reason, data } = instruction;
+  const { run: name, result = job.lease } = instruction;
   emit({ event: "step", job: job.id, name, lease: job.lease });
+  if (instruction.submit) await submit(instruction.submit);
+  return (await runCode(name, instruction, job)) ?? result;
+}
+
+function runUndo(name: string, code: Code, result: unknown, job: ActiveJob): Promise<unknown> {
+  emit({ event: "undo", job: job.id, name, lease: job.lease, result: result ?? null });
+  return runCode(`undo(${name})`, code, job);
+}
+
+/** Returns a value only if that value cannot be stored. */
+async function runCode(
+  name: string,
+  { hold, fail, unless = "", reason, data }: Code,
+  job: ActiveJob,
+): Promise<unknown> {
   try {
-    if (instruction.hold !== undefined) await untilFileExists(instruction.hold, job.signal);
+    if (hold !== undefined) await untilFileExists(hold, job.signal);
   } catch (error) {
     emit({ event: "step_interrupted", job: job.id, name });
     throw error;
   }
 
-  if (!fail || existsSync(unless)) return result;
+  if (!fail || existsSync(unless)) return undefined;
   if (fail === "oversized") return "x".repeat(OVERSIZED_BYTES);
   if (fail === "unencodable") return new Map();
   if (fail === "exit") process.exit(EXIT_STATUS);

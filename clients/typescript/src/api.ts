@@ -1,4 +1,5 @@
 import { closedError, hasCode } from "./errors.js";
+import { checkWrite } from "./scope.js";
 import { pause, withLinkedController } from "./signals.js";
 import { monotonicNow } from "./timers.js";
 import type { Call, Transport } from "./transport/call.js";
@@ -7,6 +8,7 @@ import { JobWaiter } from "./waiter.js";
 
 /** Keeps a client with a very short timeout from spinning during an outage. */
 const RESUME_DELAY_MS = 100;
+const SUBMISSION_ROUTE = /^\/v1\/(jobs|signals|jobs\/\d+\/(signals|rerun))(\?|$)/;
 
 /** Applies the client's deadline to each call, and tracks the calls that `close` must wait for or abort. */
 export class Api {
@@ -46,6 +48,7 @@ export class Api {
 
   /** Sends a call that the caller tracks. A long poll bypasses the queue, because it would block other calls. */
   dispatch(call: Call, signal: AbortSignal | undefined): Promise<unknown> {
+    if (call.isWrite) checkWrite(SUBMISSION_ROUTE.test(call.path));
     if (call.settings.waitMs) return this.transport.send(call, monotonicNow() + this.timeoutMs, signal);
     return this.#queue.send(call, signal);
   }

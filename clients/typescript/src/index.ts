@@ -16,6 +16,7 @@ export { type ErrorCode, JobFailedError, OutcomeUnknownError, RaftqError } from 
 export type { Group, GroupInfo } from "./group.js";
 export type {
   CancelOptions,
+  DeleteOptions,
   Job,
   JobInfo,
   LogLine,
@@ -37,11 +38,10 @@ export type { JobState, JobStatus, SubmitOutcome } from "./wire.js";
 export type {
   ActiveJob,
   Handler,
-  HandlerOptions,
   RaceResult,
   StepOptions,
+  UndoOptions,
   WaitForOptions,
-  WaitOptions,
   WorkerMiddleware,
 } from "./worker/handler.js";
 export {
@@ -54,4 +54,4 @@ export {
   type SnoozeOptions,
 } from "./worker/outcomes.js";
 export type { Worker, WorkerOptions } from "./worker/worker.js";
-export { RunEndedError, StepCanceledError, StepFailedError, StepTimedOutError } from "./workflow/errors.js";
+export { RunEndedError, StepFailedError, StepTimedOutError } from "./workflow/errors.js";

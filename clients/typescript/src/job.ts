@@ -84,6 +84,8 @@ export interface StreamOptions extends CallOptions {
 export interface RetryOptions extends CallOptions {
   /** Runs this step of a workflow again, and all later steps. */
   fromStep?: string | undefined;
+  /** Lets a diverged workflow continue with the deployed code, which then need not call the stored steps. */
+  acceptCode?: boolean | undefined;
 }
 
 export interface ResultOptions extends CallOptions {
@@ -95,7 +97,12 @@ export interface CancelOptions extends CallOptions {
   /** Whether to abort a running job. Defaults to `true`. Otherwise, a running job causes a `not_cancelable` error. */
   kill?: boolean | undefined;
   reason?: string | undefined;
-  /** Skips or stops the compensation of a workflow with `compensateOnCancel`. */
+  /** Discards the pending undos of a workflow, and stops one that is running. */
+  force?: boolean | undefined;
+}
+
+export interface DeleteOptions extends CallOptions {
+  /** Also deletes a workflow that has pending undos, without running them. */
   force?: boolean | undefined;
 }
 
@@ -220,8 +227,10 @@ export class Job<Result = unknown> {
   }
 
   /** Runs a failed or canceled job again, or starts a retrying or scheduled job now. A job on hold is a `conflict`. */
-  async retry({ fromStep, signal }: RetryOptions = {}): Promise<void> {
-    const body = encodeJson({ from_step: fromStep }, "fromStep");
+  async retry(options: RetryOptions = {}): Promise<void> {
+    checkOptionNames(options, ["fromStep", "acceptCode", "signal"]);
+    const { fromStep, acceptCode, signal } = options;
+    const body = encodeJson({ from_step: fromStep, accept_code: acceptCode || undefined }, "fromStep");
     await this.#api.send(new Call("POST", `/v1/jobs/${this.id}/retry`, { body }), signal);
   }
 
@@ -256,8 +265,9 @@ export class Job<Result = unknown> {
     return toRecipient(new Job<Result>(this.#api, response.job.id), response);
   }
 
-  async delete({ signal }: CallOptions = {}): Promise<void> {
-    await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`), signal);
+  async delete({ force, signal }: DeleteOptions = {}): Promise<void> {
+    const body = force ? '{"force":true}' : undefined;
+    await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`, { body }), signal);
   }
 
   #read(id: number, signal: AbortSignal | undefined): Promise<WireJob> {

@@ -38,13 +38,15 @@ interface Page<Item> {
 }
 
 export async function* listJobs(api: Api, options: ListOptions): AsyncGenerator<JobInfo, void> {
+  for await (const page of listPages<WireJob>(api, options, JOB_INFO_FIELDS)) yield* page.map(toJobInfo);
+}
+
+export function listPages<Item>(api: Api, options: ListOptions, fields: string): AsyncGenerator<Item[], void> {
   checkOptionNames(options, [...SELECTION_NAMES, "order"]);
   const { order = "oldest", ...selection } = options;
   if (order !== "oldest" && order !== "newest") throw invalid("order", "expected oldest or newest");
-  const format = { limit: PAGE_JOBS, order: order === "oldest" ? "id" : order };
-  const read = (after?: string): Promise<Page<WireJob>> =>
-    readPage<WireJob>(api, selection, { ...format, fields: JOB_INFO_FIELDS, after });
-  for await (const page of readPages(read)) yield* page.map(toJobInfo);
+  const format = { limit: PAGE_JOBS, order: order === "oldest" ? "id" : order, fields };
+  return readPages((after) => readPage<Item>(api, selection, { ...format, after }));
 }
 
 export async function countJobs(api: Api, selection: JobSelection): Promise<number> {

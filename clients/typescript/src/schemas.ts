@@ -143,10 +143,12 @@ export type Body = string | {
 };
 
 export type Bulk = {
+  accept_code?: boolean;
   after?: string;
   after_op?: boolean;
   do: BulkVerb | Verb;
   dry_run?: boolean;
+  force?: boolean;
   from_step?: string;
   kill?: boolean;
   limit?: number;
@@ -175,9 +177,7 @@ export type BulkAnswer = {
   skipped_on_hold?: number;
   skipped_replaced?: number;
   skipped_scheduled?: number;
-  started_workflows?: number;
   unchanged: number;
-  uncompensated_workflows?: number;
   would_change?: number;
   would_refuse?: number;
 };
@@ -280,6 +280,7 @@ export type Claim = {
   start_rerunnable?: boolean;
   step_outcomes?: boolean;
   steps?: boolean;
+  undo?: boolean;
   wait_ms?: number;
   worker: Claimer;
 };
@@ -348,6 +349,10 @@ export type DelayLimit = {
   delay_ms: number;
 };
 
+export type Delete = {
+  force?: boolean;
+};
+
 export type Demand = {
   jobs?: number;
   limits?: string[];
@@ -386,6 +391,11 @@ export type Deployed = {
 };
 
 export type DeployedType = "schedule" | "limit" | "queue";
+
+export type Divergence = {
+  message: string;
+  steps?: string[];
+};
 
 export type Drain = {
   by: string | null;
@@ -678,6 +688,8 @@ export type Grant = {
     last_place?: number;
     places?: boolean;
     received?: number;
+    started?: string[];
+    undoing?: boolean;
     unread?: string[];
   };
   schedule?: string;
@@ -812,6 +824,7 @@ export type Job = {
   checkpoint?: unknown;
   comment?: string | null;
   continued_as?: number;
+  diverged?: boolean;
   effective_needs?: Needs;
   ended_at?: number | null;
   error_line?: string | null;
@@ -852,6 +865,7 @@ export type Job = {
   params?: unknown;
   parent?: number | null;
   peak_ram_mb?: number | null;
+  pending_undos?: number;
   priority?: number;
   process_started?: boolean | null;
   progress?: unknown;
@@ -1004,6 +1018,7 @@ export type LeaseItem = {
   delay_limit?: DelayLimit;
   delay_ms?: number;
   disk_full?: boolean;
+  diverged?: Divergence;
   do: "start" | "touch" | "finish" | "release" | "bury" | "record" | "suspend";
   error?: string;
   exit_code?: number;
@@ -1052,7 +1067,9 @@ export type LeaseItem = {
   since?: string;
   stderr?: string;
   stdout?: string;
+  step_failed?: boolean;
   steps?: StepSpec[];
+  undos?: string[];
   wall_ms?: number;
   worker_expired?: boolean;
 };
@@ -1502,6 +1519,7 @@ export type ResultPage = {
 };
 
 export type Retry = {
+  accept_code?: boolean;
   from_step?: Name;
 };
 
@@ -1839,16 +1857,20 @@ export type Step = {
   type: StepType;
   children?: number;
   data?: unknown;
+  digest?: string;
   ended_at?: number;
   error?: string;
   error_type?: string;
   op: number;
+  optional?: boolean;
   order?: number;
+  position?: number;
   reason?: string;
   result?: unknown;
   signal?: string;
   started_at: number;
   status: StepStatus;
+  undo?: UndoStatus;
   until?: number;
 };
 
@@ -1871,6 +1893,7 @@ export type StepPage = {
   contended?: boolean;
   next: string | null;
   reset?: boolean;
+  scheduled_at?: number;
   steps: Step[];
   version?: string;
 };
@@ -1881,6 +1904,7 @@ export type StepSpec = {
   abandoned?: boolean;
   children?: number;
   data?: unknown;
+  digest?: string;
   error?: string;
   error_type?: string;
   jobs?: Spec[];
@@ -1892,7 +1916,7 @@ export type StepSpec = {
   wall_ms?: number;
 };
 
-export type StepStatus = "waiting" | "success" | "error" | "timeout" | "canceled" | "reopened" | "abandoned";
+export type StepStatus = "waiting" | "success" | "error" | "timeout" | "canceled" | "reopened" | "abandoned" | "started";
 
 export type StepSummary = {
   name: string;
@@ -1906,6 +1930,7 @@ export type StepSummary = {
   signal: string | null;
   started_at: number;
   status: StepStatus;
+  undo?: UndoStatus;
   until: number | null;
 };
 
@@ -2063,6 +2088,8 @@ export type Unchanged = {
   unchanged: true;
 };
 
+export type UndoStatus = "pending" | "done" | "unknown";
+
 export type Unhealthy = {
   error: string | null;
   job: number;
@@ -2080,7 +2107,9 @@ export type UniqueSignal = {
 };
 
 export type Verb = {
+  accept_code?: boolean;
   after_op?: boolean;
+  force?: boolean;
   from_step?: string;
   kill?: boolean;
   priority?: Priority;
@@ -2189,10 +2218,14 @@ export type WorkerPause = {
 
 export type WorkflowSummary = {
   compensating?: boolean;
+  diverged?: Divergence;
   final_run?: FinalRun;
+  first_undone?: string;
   omitted: number;
+  pending_undos?: number;
   running?: RunningStepSummary[];
   signals?: StoredSignalSummary[];
   steps: StepSummary[];
   stored_failure?: string;
+  undoing?: boolean;
 };

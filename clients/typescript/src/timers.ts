@@ -10,6 +10,7 @@ import * as timers from "node:timers";
 
 export const { setTimeout, clearTimeout, setImmediate } = timers;
 const nextTick = process.nextTick.bind(process);
+const RESOLVED = Promise.resolve();
 
 const dueCallbacks = new Set<() => void>();
 let fallback: NodeJS.Immediate | undefined;
@@ -17,6 +18,11 @@ let fallback: NodeJS.Immediate | undefined;
 /** Milliseconds on a monotonic clock. */
 export function monotonicNow(): number {
   return performance.now();
+}
+
+/** Calls `callback` when no microtask is left, and before any timer or I/O. */
+export function afterMicrotasks(callback: () => void): void {
+  void RESOLVED.then(() => afterCurrentTurn(callback));
 }
 
 /** Calls `callback` when the current code has finished, and so have all callers that the same event has woken up. */

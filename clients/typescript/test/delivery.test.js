@@ -3,12 +3,10 @@
 import assert from "node:assert/strict";
 import { randomUUID } from "node:crypto";
 import { after, before, describe, test } from "node:test";
-import { PermanentError, Snooze, StepCanceledError, StepFailedError, StepTimedOutError } from "raftq";
+import { PermanentError, Snooze, StepFailedError, StepTimedOutError } from "raftq";
 import { startCluster } from "./support/cluster.js";
-import { aborted, until } from "./support/until.js";
+import { until } from "./support/until.js";
 import { startWorkflow, untilStatus } from "./support/workflow.js";
-
-const DAY_MS = 86_400_000;
 
 let cluster;
 before(async () => (cluster = await startCluster()));
@@ -129,47 +127,11 @@ describe("delivery", { concurrency: 4 }, () => {
     assert.deepEqual(errors, [declined, declined]);
   });
 
-  test("shut_down_during_the_last_undo_step_repeats_it_and_ends_canceled", async (t) => {
-    let refunds = 0;
-    const handler = (job) =>
-      job.sleep("period", DAY_MS).catch(async (error) => {
-        const refund = () => {
-          if (++refunds > 1) return "refunded";
-          void worker.stop().then(() => worker.run());
-          return aborted(job.signal).then(() => "interrupted");
-        };
-        await job.step("refund", refund, { compensation: true });
-        throw error;
-      });
-    const { raftq, flow, worker } = startWorkflow(t, cluster, handler, { compensateOnCancel: true, graceMs: 0 });
-
-    const job = await raftq.submit(flow);
-    await untilStatus(job, "blocked");
-
-    await job.cancel();
-    await assert.rejects(job.result(), { status: "canceled" });
-    assert.equal(refunds, 2);
-  });
-
-  test("time_out_and_cancel_throw_subclasses_of_the_step_error", async (t) => {
-    let caught;
-    const handler = async (job) => {
-      const timeout = await job.waitFor("quit", { timeoutMs: 1 }).catch((error) => error);
-      caught = [timeout, await job.sleep("period", DAY_MS).catch((error) => error)];
-    };
-    const { raftq, flow } = startWorkflow(t, cluster, handler, { compensateOnCancel: true });
-    const job = await raftq.submit(flow);
-    await until(() => caught?.[0].timedOut);
-    await job.cancel();
-    await assert.rejects(job.result(), { status: "canceled" });
-
-    const types = [StepFailedError, StepTimedOutError, StepCanceledError];
-    assert.deepEqual(
-      caught.map((error) => [error.name, ...types.map((type) => error instanceof type)]),
-      [
-        ["StepFailedError", true, true, false],
-        ["StepFailedError", true, false, true],
-      ],
-    );
+  test("time_out_throws_a_subclass_of_the_step_error", async (t) => {
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      const error = await job.waitFor("quit", { timeoutMs: 1 }).catch((error) => error);
+      return [error.name, error instanceof StepFailedError, error instanceof StepTimedOutError];
+    });
+    assert.deepEqual(await (await raftq.submit(flow)).result(), ["StepFailedError", true, true]);
   });
 });

@@ -64,6 +64,7 @@ for await (const event of ann.stream<{ request: string; balance: number }>()) {
   console.log(event.value.balance); // 105
   break;
 }
+console.log(await (await raftq.submit(checkout, 5)).result()); // captured 5
 console.log(await approved.result()); // shipped 2 parcels to ann
 `,
 };

@@ -19,13 +19,13 @@ after(() => cluster.stop());
 const hang = () => new Promise(() => undefined);
 
 /** Starts a worker for a definition with its own queue, and collects the facts that `onFailed` receives. */
-function start(t, handler, defaults = {}, handlerOptions = {}) {
+function start(t, handler, defaults = {}) {
   const raftq = new Raftq({ servers: cluster.servers, timeoutMs: 60_000 });
   t.after(() => raftq.close());
   const flow = defineJob("flow", { queue: randomUUID(), backoff: NO_BACKOFF, ...defaults });
   const failures = [];
   const worker = raftq.worker({ onFailed: (_error, _job, facts) => failures.push(facts), onError: () => undefined });
-  void worker.handle(flow, (_, job) => handler(job), handlerOptions).run();
+  void worker.handle(flow, (_, job) => handler(job)).run();
   return { raftq, flow, failures };
 }
 
@@ -41,22 +41,20 @@ async function collect(iterable) {
 }
 
 describe("steps", { concurrency: 4 }, () => {
-  test("cancel_during_a_step_that_ignores_its_signal_compensates_on_the_same_slot", async (t) => {
+  test("cancel_during_a_step_that_ignores_its_signal_undoes_on_the_same_slot", async (t) => {
     const events = [];
     const handler = async (job) => {
-      await job.step("charge", () => events.push("charge"));
-      await job
-        .step("ship", () => (events.push("ship"), hang()))
-        .catch((error) => job.step("refund", () => events.push(error.reason)));
+      await job.step("charge", () => events.push("charge"), { undo: () => events.push("refund") });
+      await job.step("ship", () => (events.push("ship"), hang()));
     };
-    const { raftq, flow } = start(t, handler, { gracePeriodMs: 0 }, { compensateOnCancel: true });
+    const { raftq, flow } = start(t, handler, { gracePeriodMs: 0 });
 
     const job = await raftq.submit(flow);
     await until(() => events.includes("ship"));
 
     await job.cancel();
     await assert.rejects(job.result(), { status: "canceled" });
-    assert.deepEqual(events, ["charge", "ship", "canceled"]);
+    assert.deepEqual(events, ["charge", "ship", "refund"]);
   });
 
   test("exceed_time_limit_of_a_step_discards_its_late_result", async (t) => {
@@ -176,14 +174,6 @@ describe("steps", { concurrency: 4 }, () => {
     await job.retry({ fromStep: "ship" });
     await job.result();
     assert.deepEqual(ran, ["charge", "ship", "alert", "ship"]);
-  });
-
-  test("name_step_after_the_attempt_resets_no_retries", async (t) => {
-    const handler = (job) => job.step(`try-${job.attempt}`, () => null).then(() => assert.fail("broken"));
-    const { raftq, flow } = start(t, handler, { retries: 2 });
-    const job = await raftq.submit(flow);
-    await assert.rejects(job.result(), { status: "buried" });
-    assert.equal((await job.info()).attempts, 3);
   });
 
   test("signal_unique_key_submits_the_job_only_once", async (t) => {

@@ -6,6 +6,7 @@ import { EventEmitter, once } from "node:events";
 import { after, before, describe, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import { MessageChannel } from "node:worker_threads";
 import { startCluster } from "./support/cluster.js";
 import { until } from "./support/until.js";
 import { startWorkflow, untilStatus } from "./support/workflow.js";
@@ -33,11 +34,55 @@ describe("suspension", { concurrency: true }, () => {
     assert.equal((await job.info()).attempts, 2);
   });
 
+  test("reach_step_in_the_first_callback_after_the_suspension_resumes_the_job", async (t) => {
+    const { port1: database, port2: connection } = new MessageChannel();
+    t.after(() => database.close());
+    const { raftq, flow } = startWorkflow(t, cluster, (job) => {
+      if (job.attempt > 1) database.postMessage("row");
+      const asked = once(connection, "message").then(() => job.step("ask", () => "sent"));
+      // The event loop receives a message before it runs the next immediate.
+      return Promise.race([asked, job.sleep("limit", DAY_MS).finally(() => database.postMessage("row"))]);
+    });
+    const job = await raftq.submit(flow);
+    await untilStatus(job, "success");
+    assert.equal(await job.result(), "sent");
+  });
+
+  test("finish_work_that_outlasts_its_bound_resumes_the_job", async (t) => {
+    const download = new EventEmitter();
+    const handler = (job) => {
+      const ticker = setInterval(() => undefined, DAY_MS);
+      const downloaded = job.attempt === 1 ? once(download, "end") : Promise.resolve();
+      const saved = downloaded.then(() => job.step("save", () => "saved"));
+      return Promise.race([saved, job.waitFor("stop")]).finally(() => clearInterval(ticker));
+    };
+    const { raftq, flow } = startWorkflow(t, cluster, handler, { pendingWorkTimeoutMs: 1 });
+    const job = await raftq.submit(flow);
+    await untilStatus(job, "blocked");
+
+    download.emit("end");
+    await untilStatus(job, "success");
+  });
+
+  test("race_wait_against_a_timer_outlasts_the_timer_or_fails", async (t) => {
+    const timers = [];
+    t.after(() => timers.forEach(clearTimeout));
+    const handler = (job) => {
+      const timeout = new Promise((resolve) => timers.push(setTimeout(resolve, job.payload, "timeout")));
+      return Promise.race([job.waitFor("approval"), timeout]);
+    };
+    const { raftq, flow } = startWorkflow(t, cluster, handler, { pendingWorkTimeoutMs: 1 });
+    const [short, long] = await raftq.submitAll([flow.with(200), flow.with(DAY_MS, { timeLimitMs: 6_000 })]);
+    await untilStatus(short, "success");
+    assert.equal(await short.result(), "timeout");
+    await assert.rejects(long.result(), { reason: "invalid_step", error: /has a timer/ });
+  });
+
   test("return_after_the_suspension_began_resumes_the_job", async (t) => {
     const database = new EventEmitter();
     let hasRunEnded = false;
     const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
-      job.sleep("reminder", DAY_MS).catch(() => setImmediate(() => (hasRunEnded = true)));
+      job.sleep("reminder", DAY_MS).catch(() => (hasRunEnded = true));
       await once(database, "row");
       return job.attempt;
     });

@@ -126,4 +126,6 @@ test("drain_with_a_worker_that_cannot_run_rejects", async () => {
 
 test("create_worker_with_a_removed_option_names_its_replacement", () => {
   assert.throws(() => new TestRaftq().worker({ heartbeatMs: 100 }), { code: "invalid", message: /removed.*leaseMs/ });
+  const handle = () => new TestRaftq().worker().handle(ping, () => null, { compensateOnCancel: true });
+  assert.throws(handle, { code: "invalid", message: /removed.*undo/ });
 });

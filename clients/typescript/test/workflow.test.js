@@ -226,9 +226,9 @@ describe("workflows", { concurrency: 4 }, () => {
 
   test("await_endless_work_beside_a_wait_suspends_with_a_warning", async (t) => {
     const { raftq, flow, work } = setUp(t);
-    const ended = new AbortController();
-    t.after(() => ended.abort());
-    const timer = () => sleep(DAY_MS, null, { signal: ended.signal }).catch(() => undefined);
+    const tickers = [];
+    t.after(() => tickers.forEach(clearInterval));
+    const timer = () => new Promise((resolve) => tickers.push(setInterval(resolve, DAY_MS)));
     const others = {
       timer,
       leftBehind: (job) => job.step("connect", () => void timer()),
@@ -323,8 +323,9 @@ describe("workflows", { concurrency: 4 }, () => {
     const nothing = () => null;
     const misuses = {
       "another step has this name": (job) => job.step("a", nothing).then(() => job.sleep("a", 0)),
-      "another type": (job) =>
-        job.attempt === 1 ? job.sleep("a", 0).then(() => Promise.reject(new Snooze(0))) : job.step("a", nothing),
+      "removed; pass `undo`": (job) => job.sleep("a", 0, { compensation: true }),
+      "name is reserved": (job) => job.step("undo(a)", nothing),
+      "1 to 190 bytes": (job) => job.step("a".repeat(191), nothing, { undo: nothing }),
       "inside the step": (job) => job.step("a", () => sleep(1).then(() => job.sleep("b", 0).catch(nothing))),
       "invalid name": (job) => job.step("", nothing),
       "invalid ms": (job) => job.sleep("a"),
@@ -333,7 +334,7 @@ describe("workflows", { concurrency: 4 }, () => {
       "cannot record the steps: .*queue": (job) => job.child("a", part.with(1, { queue: "bad queue" })),
       "wait for its parent": (job) => job.child("a", part.with(1, { dependsOn: [job.id] })),
     };
-    work((job) => misuses[job.payload](job).catch((error) => (error instanceof Snooze ? Promise.reject(error) : null)));
+    work((job) => misuses[job.payload](job).catch(nothing));
     for (const message of Object.keys(misuses)) {
       await assert.rejects((await raftq.submit(flow, message)).result(), { error: new RegExp(message) });
     }

@@ -8,6 +8,7 @@ import { Job } from "../job.js";
 import { copyJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { runningJobId } from "../running-job.js";
+import { checkWrite } from "../scope.js";
 import { Call } from "../transport/call.js";
 import { invalid } from "../validate.js";
 import { errorFromWire, type SubmitResult, type Submitted } from "../wire.js";
@@ -51,6 +52,8 @@ export class Submitter {
     const { idempotencyKey } = settings;
     return this.#prepareOne({ operation: "submit", idempotencyKey }, request, async (draft) => {
       const spec = encodeDraft(draft);
+      // A merged submission bypasses the check in `Api`.
+      checkWrite(true);
       const [result] =
         idempotencyKey === undefined && isMergeable(draft)
           ? [await this.#batchers.submit(spec, settings.signal, runningJobId())]

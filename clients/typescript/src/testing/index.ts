@@ -7,6 +7,7 @@ import { LeaseKeeper } from "../worker/keeper.js";
 import type { Worker } from "../worker/worker.js";
 import { InlineTransport, unsupportedError } from "./inline.js";
 
+export { checkReplays } from "./check-replays.js";
 export { type NodeOptions, startNode, type TestNode } from "./node.js";
 
 /** Only a node computes a job's title. */

@@ -145,7 +145,11 @@ export class Connection implements Transport {
     if (token !== undefined) headers.authorization = `Bearer ${token}`;
     if (call.key !== undefined) headers["idempotency-key"] = call.key;
     if (parentJob !== undefined) headers["raftq-parent-job"] = parentJob;
-    if (body !== undefined) headers["content-type"] = "application/json";
+    if (body !== undefined) {
+      headers["content-type"] = "application/json";
+      // Node.js would send the body of a DELETE request without a length.
+      headers["content-length"] = String(Buffer.byteLength(body));
+    }
     const expectedCluster = this.#guard.expectedAt(route.node);
     if (expectedCluster !== undefined) headers["raftq-min-index"] = `${expectedCluster}.0`;
 

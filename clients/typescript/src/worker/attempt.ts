@@ -13,7 +13,7 @@ import { monotonicNow } from "../timers.js";
 import { Call } from "../transport/call.js";
 import type { Grant, WireStepPage } from "../wire.js";
 import { EmittedValues } from "../workflow/emitted.js";
-import { isCausedByRunEnd, StepFailedError } from "../workflow/errors.js";
+import { isCausedBy, RunEndedError, StepFailedError } from "../workflow/errors.js";
 import type { ReplayQuery } from "../workflow/follower.js";
 import { type HistoryCache, readPages, StepHistory } from "../workflow/history.js";
 import type { WorkflowHost } from "../workflow/host.js";
@@ -21,7 +21,7 @@ import { OutsideWork } from "../workflow/outside-work.js";
 import { WorkflowRun } from "../workflow/run.js";
 import { HandlerScope } from "../workflow/unwinding.js";
 import { runAs, scope } from "../scope.js";
-import type { ActiveJob, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
+import type { ActiveJob, Handler, WorkerMiddleware } from "./handler.js";
 import {
   type AbortCause,
   invalidatesResult,
@@ -40,14 +40,14 @@ const MAX_BYTES = { progress: 4 * 1024, checkpoint: 256 * 1024, value: 64 * 1024
 const LATE_SNOOZE_ERROR = "cannot snooze the job: it exceeded its time limit";
 /** The reasons that a worker can report without making the cluster requeue the job. */
 const REASONS_KEPT_BY_FINAL_RUN = ["time", "pending_work"];
-/** Another worker can claim a resumed job, which then stays in the set. */
+/** Another worker can claim a resumed job, which then stays in the map. */
 const MAX_PATIENT_JOBS = 10_000;
+const ROUTES_WITHOUT_LEASE = { replay: "history", inputs: "dependencies" };
 const UNSTARTED: Outcome = { type: "release", cause: "unstarted" };
 
 export interface Registration {
   definition: JobDefinition;
   handler: Handler<unknown, unknown>;
-  options: HandlerOptions;
   /** Unknown until a run has called a step, or has succeeded without one. Only a workflow is worth watching. */
   isWorkflow?: boolean;
 }
@@ -57,14 +57,15 @@ export interface AttemptSession {
   readonly settings: { client: ClientServices; pendingWorkTimeoutMs: number };
   readonly histories: HistoryCache;
   readonly slots: Slots;
-  /** The jobs whose next run has to wait for work outside steps, oldest first. */
-  readonly patientJobs: Set<number>;
+  /** The jobs whose next run has to wait for work outside steps, oldest first, and for how many milliseconds. */
+  readonly patientJobs: Map<number, number>;
+  /** Whether attempts only compare their handlers with their histories, without a lease. */
+  readonly isCheck?: boolean;
   readonly isStopping: boolean;
   /** The worker's queues, separated by commas, unless the worker has a free slot. */
   readonly contendedQueues: string | undefined;
   send(message: SessionMessage): void;
   receivePending(): void;
-  warn(error: RaftqError): void;
 }
 
 /** The parts of the client that a handler uses through its job. */
@@ -92,11 +93,12 @@ export class Attempt implements ActiveJob {
   readonly #slot: number;
   readonly #grant: Grant;
   readonly #session: AttemptSession;
-  readonly #scope = new HandlerScope();
-  readonly #work = new OutsideWork();
+  readonly #scope = new HandlerScope(() => this.#onSubmission());
+  readonly #work = new OutsideWork(this.#scope);
   readonly #grantedAt = monotonicNow();
   #timeLimitStartedAt = this.#grantedAt;
   #isRecalled = false;
+  #hasSubmitted = false;
   #registration: Registration | undefined;
   #history: StepHistory | undefined;
   /** Created by the first step, unless the job already has steps. */
@@ -134,7 +136,7 @@ export class Attempt implements ActiveJob {
   }
 
   get isReplaying(): boolean {
-    return this.#run !== undefined && this.#run.replay.isReplaying && !this.#run.currentAction;
+    return Boolean(this.#run?.passive ?? this.#run?.replay.isReplaying) && !this.#run?.currentAction;
   }
 
   // These are arrow functions so that handlers can destructure them.
@@ -164,14 +166,16 @@ export class Attempt implements ActiveJob {
     this.#sendValue(`{"value":${valueJson},"step":${JSON.stringify(action.name)}}`);
   };
   readonly step: ActiveJob["step"] = (name, action, options = {}) =>
-    this.#workflow.step(name, action, options) as never;
+    this.#workflow.calls.step(name, action, options) as never;
   readonly race: ActiveJob["race"] = (steps) => this.#workflow.race(steps) as never;
   readonly all: ActiveJob["all"] = (name, requests, options = {}) =>
-    this.#workflow.all(name, requests, options) as never;
+    this.#workflow.calls.all(name, requests, options) as never;
   readonly child: ActiveJob["child"] = (name, request, options = {}) =>
-    this.#workflow.child(name, request, options) as never;
-  readonly sleep: ActiveJob["sleep"] = (name, ms, options = {}) => this.#workflow.sleep(name, ms, options) as never;
-  readonly waitFor: ActiveJob["waitFor"] = (name, options = {}) => this.#workflow.waitFor(name, options) as never;
+    this.#workflow.calls.child(name, request, options) as never;
+  readonly sleep: ActiveJob["sleep"] = (name, ms, options: object = {}) =>
+    this.#workflow.calls.sleep(name, ms, options) as never;
+  readonly waitFor: ActiveJob["waitFor"] = (name, options = {}) => this.#workflow.calls.waitFor(name, options) as never;
+  readonly changed: ActiveJob["changed"] = (name) => this.#workflow.calls.changed(name) as never;
   readonly continueAs: ActiveJob["continueAs"] = (request) => this.#workflow.continueAs(request) as never;
   readonly inputs = async <Result>(): Promise<JobOutcome<Result>[]> => {
     const outcomes: JobOutcome<Result>[] = [];
@@ -199,8 +203,7 @@ export class Attempt implements ActiveJob {
   withReceipt(outcome: Outcome): Outcome {
     const isFinish = outcome.type !== "release" && outcome.type !== "suspension";
     if (!isFinish || !(this.#grant.job.steps || this.#run)) return outcome;
-    const isStepError = this.failureCause instanceof StepFailedError;
-    const receipt = this.#run?.finalReceipt(outcome.type === "failure" ? "failure" : "success", isStepError) ?? {};
+    const receipt = this.#run?.finalReceipt(outcome.type === "failure") ?? {};
     return Object.assign({}, outcome, { receipt });
   }
 
@@ -219,19 +222,25 @@ export class Attempt implements ActiveJob {
   /** Never rejects. A job that was aborted before its handler could start is released without running. */
   async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
     const { steps, final_run } = this.#grant.job;
+    const { backoffs, started, undoing } = this.#grant.replay;
     this.#registration = registration;
     try {
       if (steps) this.#history = await this.#readHistory(steps);
       if (this.#abortReason || !registration) return UNSTARTED;
-      if (steps || final_run || this.#grant.replay.backoffs?.length) this.#run = this.#workflow;
+      if (steps || final_run || backoffs?.length || started?.length || undoing) this.#run = this.#workflow;
       this.#work.isWatchedFromStart = registration.isWorkflow !== false;
 
       const handlerOutcome = await new Promise<Outcome>((resolve) => {
         this.#abandonHandler = resolve;
-        void this.#runHandler(registration, middleware).then(resolve);
+        const run = (): Promise<unknown> =>
+          runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
+        const result = scope.run({ jobId: this.id, owner: undefined, isCheck: this.#session.isCheck }, run);
+        const passive = this.#run?.passive;
+        if (passive) passive.watch(result);
+        else void this.#toOutcome(result).then(resolve);
       });
 
-      this.#emitted?.flush();
+      if (!this.#run) this.#emitted?.flush();
       if (!this.#run && handlerOutcome.type === "success") registration.isWorkflow ??= false;
       const outcome = this.#run ? await this.#concludeRun(this.#run, handlerOutcome) : this.#markRaised(handlerOutcome);
 
@@ -246,10 +255,10 @@ export class Attempt implements ActiveJob {
     }
   }
 
-  /** Whether the caller is code outside steps that runs only because a step has ended the run. */
+  /** Whether the caller is code outside steps that runs only because a step has ended the run, or to supply undos. */
   get #isUnwinding(): boolean {
-    const interruption = this.#run?.interruption;
-    return interruption !== undefined && !interruption.continuation && !this.#run?.currentAction;
+    const { interruption, passive, currentAction } = this.#run ?? {};
+    return Boolean(passive ?? (interruption && !interruption.continuation)) && !currentAction;
   }
 
   get #emittedValues(): EmittedValues {
@@ -275,18 +284,21 @@ export class Attempt implements ActiveJob {
   #createHost(): WorkflowHost {
     const session = this.#session;
     const slot = this.#slot;
+    const patienceMs = session.patientJobs.get(this.id);
+    session.patientJobs.delete(this.id);
     return {
       grant: this.#grant,
       grantedAt: this.#grantedAt,
-      compensatesOnCancel: this.#registration?.options.compensateOnCancel === true,
+      isCheck: session.isCheck === true,
       pendingWorkTimeoutMs: session.settings.pendingWorkTimeoutMs,
-      isPatient: session.patientJobs.delete(this.id),
+      patienceMs,
       work: this.#work,
       slots: session.slots,
       slot,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       emitted: this.#emittedValues,
       failures: () => this.failures,
+      hasSubmitted: () => this.#hasSubmitted,
       abortReason: () => {
         session.receivePending();
         return this.#abortReason;
@@ -301,27 +313,32 @@ export class Attempt implements ActiveJob {
         if (this.#grant.op.timeout_ms) session.send({ type: "restart_time_limit", slot });
       },
       timesOutAt: () => this.#timeLimitStartedAt + (this.#grant.op.timeout_ms ?? Infinity),
-      resumePatiently: () => this.#resumePatiently(),
+      resumePatiently: (ms) => this.#resumePatiently(ms),
       expectRejections: () => this.#scope.expectRejections(),
       log: (text) => this.#send({ type: "log", slot, text: truncate(text) }),
-      warn: (message) => session.warn(new RaftqError("children_canceled", message)),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
   }
 
-  #resumePatiently(): void {
+  #onSubmission(): void {
+    this.#run?.checkSubmission();
+    this.#hasSubmitted = true;
+  }
+
+  #resumePatiently(patienceMs: number): void {
+    const outcome = this.#run?.interruption?.outcome;
+    if (outcome?.type !== "suspension") return;
+
     const { patientJobs } = this.#session;
-    patientJobs.add(this.id);
-    const [oldest = this.id] = patientJobs;
+    patientJobs.set(this.id, patienceMs);
+    const [oldest = this.id] = patientJobs.keys();
     if (patientJobs.size > MAX_PATIENT_JOBS) patientJobs.delete(oldest);
 
+    // A diverged job runs again after its backoff.
+    if (outcome.diverged) return;
     // The suspension is sent only when the handler has ended, but a branch can outlive the handler.
-    const outcome = this.#run?.interruption?.outcome;
-    if (!this.#finished && outcome?.type === "suspension") {
-      outcome.resume = true;
-    } else {
-      this.#session.send({ type: "resume", slot: this.#slot, job: this.id, lease: this.lease });
-    }
+    if (this.#finished) this.#session.send({ type: "resume", slot: this.#slot, job: this.id, lease: this.lease });
+    else outcome.resume = true;
   }
 
   /** Reads only the changes if the grant's page is incomplete and this worker has run the job before. */
@@ -335,11 +352,9 @@ export class Attempt implements ActiveJob {
     return history;
   }
 
-  async #runHandler(registration: Registration, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
+  async #toOutcome(handlerResult: Promise<unknown>): Promise<Outcome> {
     try {
-      const run = (): Promise<unknown> =>
-        runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
-      const result = await scope.run({ jobId: this.id, owner: undefined }, run);
+      const result = await handlerResult;
       this.#session.receivePending();
       return invalidatesResult(this.#abortReason) ? this.#toFailure(this.#abortReason) : this.#toSuccess(result);
     } catch (error) {
@@ -351,25 +366,17 @@ export class Attempt implements ActiveJob {
 
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
+    const stepFailed = !run.interruption && isCausedBy(StepFailedError, this.failureCause);
+    if (stepFailed) run.checkHistory();
+    else if (!run.interruption && handlerOutcome.type === "success") run.checkSuccess("finish the job");
+    else if (!isCausedBy(RunEndedError, this.failureCause)) run.suspension.onLateProgress();
+
     const { interruption } = run;
-    const isFinish = interruption ? interruption.continuation !== undefined : handlerOutcome.type !== "release";
-    const isSuccess = interruption !== undefined || handlerOutcome.type === "success";
-    if (isFinish && run.finalRun.hasSkippedCompensation(isSuccess)) {
-      run.end();
-      return this.#toFailure(run.finalRun.failure());
-    }
-
-    const warning = isFinish && run.finalRun.warning();
-    if (warning) this.#send({ type: "log", slot: this.#slot, text: warning });
-
+    if (!(interruption?.outcome && "diverged" in interruption.outcome)) this.#emitted?.flush();
     if (interruption?.continuation) return this.#concludeContinuation(run, interruption.continuation);
-    if (!interruption) run.replay.end();
-    else if (!isCausedByRunEnd(this.failureCause)) run.suspension.onLateProgress();
 
-    const hasSucceeded = !interruption && handlerOutcome.type === "success";
-    if (hasSucceeded) run.startRemainingSteps();
     run.end();
-    if (hasSucceeded) {
+    if (!interruption && handlerOutcome.type === "success") {
       await run.commitAbandonments();
       return handlerOutcome;
     }
@@ -380,7 +387,8 @@ export class Attempt implements ActiveJob {
       : this.#markRaised(handlerOutcome);
     if (outcome.type === "suspension") return outcome;
     await run.commitRunningSteps();
-    return outcome.type === "failure" ? { ...outcome, failedSteps: [...run.failedSteps] } : outcome;
+    if (outcome.type !== "failure") return outcome;
+    return { ...outcome, failedSteps: [...run.failedSteps], stepFailed, undos: run.takeNewUndos() };
   }
 
   async #concludeContinuation(run: WorkflowRun, spec: Promise<string>): Promise<Outcome> {
@@ -393,7 +401,7 @@ export class Attempt implements ActiveJob {
     }
   }
 
-  /** The handler has had the chance to compensate for its own error, but not for one that an abort has caused. */
+  /** Only an error that an abort has caused can earn a final run. */
   #markRaised(outcome: Outcome): Outcome {
     if (outcome.type !== "failure") return outcome;
     // An abort causes neither a permanent error nor the stored failure of a step.
@@ -402,7 +410,9 @@ export class Attempt implements ActiveJob {
   }
 
   #read<Page>(route: "inputs" | "replay", query: ReplayQuery, signal = this.#jobSignal): Promise<Page> {
-    const path = withQuery(`/v1/jobs/${this.id}/${route}`, { lease: this.lease, ...query });
+    const path = this.#session.isCheck
+      ? withQuery(`/v1/jobs/${this.id}/${ROUTES_WITHOUT_LEASE[route]}`, { ...query })
+      : withQuery(`/v1/jobs/${this.id}/${route}`, { lease: this.lease, ...query });
     const call = new Call("GET", path, { waitMs: query.wait_ms ?? 0 });
     return this.#session.settings.client.api.sendPatiently(call, signal);
   }
@@ -448,13 +458,13 @@ export class Attempt implements ActiveJob {
 
     const reason = timedOut ? "time" : this.#reasonOf(error);
     const failure = { type: "failure", reason, ...describeFailure(error), retryable: true } as const;
-    if (error instanceof PermanentError || error instanceof StepFailedError) return { ...failure, retryable: false };
+    if (error instanceof PermanentError || isCausedBy(StepFailedError, error)) return { ...failure, retryable: false };
     if (error instanceof RetryError) return { ...failure, delayMs: error.delayMs };
     // Libraries wrap an abort in their own errors, so any other error after an abort is attributed to the abort.
     return this.#abortReason && !timedOut ? { type: "release", cause: "interrupted" } : failure;
   }
 
-  /** A final run only adds the compensation, so a job that does not handle its failure keeps the original reason. */
+  /** A job that does not handle the failure of its final run keeps the original reason. */
   #reasonOf(error: unknown): string {
     const original = this.#grant.job.final_run?.reason;
     const isOriginal = error instanceof StepFailedError && error.reason === original;
@@ -470,8 +480,7 @@ export class Attempt implements ActiveJob {
   }
 
   #output(message: SessionMessage): void {
-    if (this.isReplaying) this.#run?.replay.holdOutput(() => this.#send(message));
-    else this.#send(message);
+    if (!this.isReplaying) this.#send(message);
   }
 
   #send(message: SessionMessage): void {

@@ -5,19 +5,24 @@ import type { JobOutcome } from "../results.js";
 
 type ResultOf<Request> = Request extends JobRequest<infer Result> ? Result : never;
 
-export interface WaitOptions {
-  /** Marks a step that undoes other steps. Only a forced cancellation interrupts or skips it. */
-  compensation?: boolean | undefined;
+type ResultsOf<Requests> = { -readonly [Index in keyof Requests]: ResultOf<Requests[Index]> };
+
+export interface UndoOptions<Result = unknown> {
+  /**
+   * Runs after a cancellation or an uncaught step failure, if this step has started. It can run more than once. The
+   * result is undefined unless the step has succeeded, and the step might then have had no effect.
+   */
+  undo?: ((result: Result | undefined) => unknown) | undefined;
 }
 
-export interface WaitForOptions extends WaitOptions {
+export interface WaitForOptions {
   /** How long to wait before the step throws `StepTimedOutError`. There is no limit by default. */
   timeoutMs?: number | undefined;
   /** The signal to wait for. Defaults to the step's name. */
   signalName?: string | undefined;
 }
 
-export interface StepOptions extends WaitOptions {
+export interface StepOptions<Result = unknown> extends UndoOptions<Result> {
   /** How long each try of the step can run. Its signal then aborts, and the try fails with the reason `time`. */
   timeLimitMs?: number | undefined;
   /** Replaces the job's retries during this step. A crash also uses one, so 0 runs the step at most once. */
@@ -26,11 +31,6 @@ export interface StepOptions extends WaitOptions {
 
 /** The key of the step that had the first outcome, and its result. */
 export type RaceResult<Steps> = { [Key in keyof Steps]: { winner: Key; value: Awaited<Steps[Key]> } }[keyof Steps];
-
-export interface HandlerOptions {
-  /** After a cancellation, runs the workflow once more, and fails its unfinished step with `StepCanceledError`. */
-  compensateOnCancel?: boolean | undefined;
-}
 
 /** One attempt of a job. */
 export interface ActiveJob<Payload = unknown> {
@@ -77,20 +77,26 @@ export interface ActiveJob<Payload = unknown> {
   readonly step: <Result>(
     name: string,
     action: () => Result | PromiseLike<Result>,
-    options?: StepOptions,
+    options?: StepOptions<NoInfer<Result>>,
   ) => Promise<Result>;
   /** Submits child jobs once, and suspends this job until all have ended. Returns their results in input order. */
   readonly all: <const Requests extends readonly JobRequest[]>(
     name: string,
     requests: Requests,
-    options?: WaitOptions,
-  ) => Promise<{ -readonly [Index in keyof Requests]: ResultOf<Requests[Index]> }>;
+    options?: UndoOptions<NoInfer<ResultsOf<Requests>>>,
+  ) => Promise<ResultsOf<Requests>>;
   /** Like `all`, for one child job. */
-  readonly child: <Result>(name: string, request: JobRequest<Result>, options?: WaitOptions) => Promise<Result>;
+  readonly child: <Result>(
+    name: string,
+    request: JobRequest<Result>,
+    options?: UndoOptions<NoInfer<Result>>,
+  ) => Promise<Result>;
   /** Suspends this job until `ms` after the step was first reached. */
-  readonly sleep: (name: string, ms: number, options?: WaitOptions) => Promise<void>;
+  readonly sleep: (name: string, ms: number) => Promise<void>;
   /** Suspends this job until it receives a signal, and returns the signal's value. */
   readonly waitFor: <Value = unknown>(name: string, options?: WaitForOptions) => Promise<Value>;
+  /** Selects new code. False for a workflow that has already passed this point, and the same in every replay. */
+  readonly changed: (name: string) => Promise<boolean>;
   /** Returns the first of these steps to end, or throws its failure. The other steps are abandoned, and never run again. */
   readonly race: <Steps extends Record<string, Promise<unknown>>>(steps: Steps) => Promise<RaceResult<Steps>>;
   /**

@@ -264,7 +264,7 @@ export class Lease {
     if (failure && verb === "record") return { type: "recorded", result: { error } };
     const sent = verb === "outcome" ? this.outcome : undefined;
     if (failure && (sent?.type === "suspension" || sent?.type === "continuation")) {
-      const receipt = sent.receipt && { ...sent.receipt, withdrawn: [], held: [], compensations: [] };
+      const receipt = sent.receipt && { ...sent.receipt, held: [] };
       this.outcome = failure.type === "failure" ? { ...failure, receipt } : failure;
       return { type: "rejected", error };
     }
@@ -351,13 +351,17 @@ export class Lease {
 }
 
 function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings): string {
+  if (outcome.type === "success" && outcome.resultJson === undefined) {
+    return `"do":"finish","outcome":"success"${encodeReceipt(outcome.receipt)}`;
+  }
   if (outcome.type === "success" || outcome.type === "continuation") {
     const value = outcome.type === "success" ? `"result":${outcome.resultJson}` : `"continue_as":${outcome.specJson}`;
     const remove = removeOnSuccess ? ',"remove":true' : "";
     return `"do":"finish","outcome":"success",${value}${remove}${encodeReceipt(outcome.receipt)}`;
   }
   if (outcome.type === "suspension") {
-    return `"do":"suspend",${encodeStepCall(outcome)}${outcome.resume ? ',"resume":true' : ""}`;
+    const fields = { do: "suspend", resume: outcome.resume || undefined, diverged: outcome.diverged };
+    return `${JSON.stringify(fields).slice(1, -1)},${encodeStepCall(outcome)}`;
   }
 
   const fields =
@@ -374,6 +378,8 @@ function encodeOutcome(outcome: Outcome, { removeOnSuccess }: KeeperSettings): s
           error: outcome.error,
           summary: outcome.summary,
           raised_by_handler: outcome.raisedByHandler || undefined,
+          step_failed: outcome.stepFailed || undefined,
+          undos: outcome.undos?.length ? outcome.undos : undefined,
           retryable: outcome.retryable,
           failed_steps: outcome.failedSteps?.length ? outcome.failedSteps : undefined,
         };

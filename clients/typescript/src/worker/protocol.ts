@@ -45,8 +45,11 @@ export interface FailureOutcome {
   /** Defaults to the cluster's choice. */
   summary?: string;
   retryable: boolean;
-  /** Whether the handler itself ended with this error, so that a final run could compensate for nothing. */
+  /** Whether the handler itself ended with this error, so that a final run has no step to fail. */
   raisedByHandler?: boolean;
+  /** Whether the handler has passed on a step's error, which starts the undos. */
+  stepFailed?: boolean;
+  undos?: string[];
   delayMs?: number;
   failedSteps?: string[];
   receipt?: WireReceipt | undefined;
@@ -60,11 +63,17 @@ export interface StepCall {
   receipt?: WireReceipt | undefined;
 }
 
+export interface Divergence {
+  steps: string[];
+  message: string;
+}
+
 export type Outcome =
-  | { type: "success"; resultJson: string; receipt?: WireReceipt | undefined }
+  /** An undo run has no result. */
+  | { type: "success"; resultJson?: string; receipt?: WireReceipt | undefined }
   | { type: "continuation"; specJson: string; receipt?: WireReceipt | undefined }
   | FailureOutcome
-  | ({ type: "suspension"; resume?: boolean } & StepCall)
+  | ({ type: "suspension"; resume?: boolean; diverged?: Divergence } & StepCall)
   | { type: "release"; cause: ReleaseCause; delayMs?: number; limit?: string | boolean };
 
 export type SessionMessage =

@@ -45,7 +45,7 @@ export class Session implements AttemptSession {
   readonly histories: HistoryCache;
   readonly failureHooks = new FailureHooks();
   readonly slots: Slots;
-  readonly patientJobs = new Set<number>();
+  readonly patientJobs = new Map<number, number>();
   readonly #channel = new MessageChannel();
   readonly #port: MessagePort = this.#channel.port1;
   readonly #handoff: Handoff;

@@ -156,7 +156,7 @@ export class WorkerApi {
   #claimFields(max: number): object {
     const { workerId, queues, kinds, leaseMs } = this.settings;
     const worker = { id: workerId, host: this.#host, pid: process.pid };
-    return { worker, queues, kinds, max, lease_ms: leaseMs, steps: true, step_outcomes: true };
+    return { worker, queues, kinds, max, lease_ms: leaseMs, steps: true, step_outcomes: true, undo: true };
   }
 
   #sendOptional(call: Call, signal?: AbortSignal): Promise<unknown> {

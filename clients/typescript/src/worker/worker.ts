@@ -8,7 +8,7 @@ import type { RaftqError } from "../errors.js";
 import { onAbort } from "../signals.js";
 import { checkOptionNames, checkRange, invalid, MAX_TIMER_MS } from "../validate.js";
 import type { ClientServices, Registration } from "./attempt.js";
-import type { ActiveJob, FailureFacts, FailureListener, Handler, HandlerOptions, WorkerMiddleware } from "./handler.js";
+import type { ActiveJob, FailureFacts, FailureListener, Handler, WorkerMiddleware } from "./handler.js";
 import { Handoff } from "./handoff.js";
 import { Session, type SessionSettings } from "./session.js";
 import { describeError } from "./text.js";
@@ -101,10 +101,12 @@ export class Worker {
   handle<Payload, Result>(
     definition: JobDefinition<Payload, Result, unknown>,
     handler: Handler<NoInfer<Payload>, NoInfer<Result>>,
-    options: HandlerOptions = {},
+    ...removed: never[]
   ): this {
     this.#checkNotRunning("register handlers before you call run()");
-    checkOptionNames(options, ["compensateOnCancel"]);
+    if (removed.some((options) => Object.keys(options ?? {}).length > 0)) {
+      throw invalid("options", "compensateOnCancel was removed; pass `undo` to each step that has to be undone");
+    }
     if (!(definition instanceof JobDefinition) || typeof handler !== "function") {
       throw invalid("handler", "expected a definition from defineJob() and a function");
     }
@@ -114,7 +116,7 @@ export class Worker {
         `the kind "${definition.kind}" already has a handler; give each definition its own kind`,
       );
     }
-    this.#registrations.set(definition.kind, { definition, handler: handler as Handler<unknown, unknown>, options });
+    this.#registrations.set(definition.kind, { definition, handler: handler as Handler<unknown, unknown> });
     return this;
   }
 
@@ -153,6 +155,11 @@ export class Worker {
     this.#current?.session.failureHooks.ignoreCaller();
     this.#current?.session.stop();
     await this.#current?.finished.catch(() => undefined);
+  }
+
+  /** @internal */
+  get settings(): SessionSettings {
+    return this.#sessionSettings();
   }
 
   #checkNotRunning(advice: string): void {

@@ -27,7 +27,7 @@ export class StepAction {
     readonly owner: object,
     readonly name: string,
     code: () => unknown,
-    readonly options: StepOptions,
+    readonly options: StepOptions<never>,
   ) {
     // The code starts later, but belongs to the caller's asynchronous context, such as its trace.
     const context = new AsyncResource("raftq.step");

@@ -5,13 +5,15 @@ import { monotonicNow } from "../timers.js";
 import { invalidatesResult, type JobAbortedError, PermanentError, Snooze } from "../worker/outcomes.js";
 import { describeError } from "../worker/text.js";
 import type { ActionEnd, StepAction } from "./action.js";
-import { type EncodedStep, encodeFailure, encodeSuccess, failureOf } from "./encode.js";
+import { type EncodedStep, encodeOutcome, encodeSuccess, failureOf } from "./encode.js";
 import { RunEndedError, StepFailedError } from "./errors.js";
 import type { WorkflowHost } from "./host.js";
 import { MAX_ANNOUNCED, type StepRecorder } from "./recorder.js";
+import type { StepScheduler } from "./scheduler.js";
 
 /** A shorter step is not worth a call that only lists it as running. */
 const ANNOUNCE_AFTER_MS = 500;
+const DEFAULT_GRACE_MS = 5_000;
 
 export interface ActionListener {
   onOutcome(step: EncodedStep): void;
@@ -22,6 +24,8 @@ export interface ActionListener {
 }
 
 export class StepActions {
+  /** When to stop waiting for the steps that ignore an abort. */
+  #graceEndsAt = Infinity;
   /** The steps whose errors in this run earn a retry. */
   readonly retrying = new Set<string>();
   /** The steps that have failed in earlier runs, by name. */
@@ -118,32 +122,31 @@ export class StepActions {
     return unannounced;
   }
 
-  /** Starts the actions without an announcement, unless that could exceed their own retries. */
-  startRemaining(): void {
-    for (const action of this.#unstarted.values()) if (action.options.retries === undefined) this.#start(action);
-  }
-
   forgetUnstarted(): void {
     this.#unstarted.clear();
   }
 
-  forgetStarted(): void {
-    this.#started.clear();
-  }
-
   abortStarted(reason: JobAbortedError): void {
     for (const action of this.#started.values()) action.abort(reason);
+    // After a shutdown or a lost lease, a step that is still running must keep its job from being released.
+    if (reason.cause !== "timeout" && reason.cause !== "canceled") return;
+    const graceMs = this.host.grant.job.grace_ms ?? DEFAULT_GRACE_MS;
+    this.#graceEndsAt = Math.min(this.#graceEndsAt, monotonicNow() + graceMs);
   }
 
-  discardStarted(): void {
-    for (const action of this.#started.values()) action.discard();
+  /** A step that hangs must not delay the next attempt or the undos. Returns whether the running steps were given up. */
+  enforceGracePeriod(scheduler: StepScheduler): boolean {
+    if (!this.hasRunning) return false;
+    const isOver = monotonicNow() >= this.#graceEndsAt;
+    if (isOver) for (const action of this.#started.values()) action.discard();
+    else scheduler.wakeUpAt(this.#graceEndsAt);
+    return isOver;
   }
 
   /** Whether the cluster has to know of the step if this attempt is lost or canceled during that step. */
   #needsAnnouncement({ options }: StepAction): boolean {
-    const { grant, compensatesOnCancel } = this.host;
-    if (options.retries !== undefined || options.compensation) return true;
-    return !this.recorder.hasStoredState && (grant.job.last_attempt === true || compensatesOnCancel);
+    if (options.retries !== undefined || options.undo) return true;
+    return !this.recorder.hasStoredState && this.host.grant.job.last_attempt === true;
   }
 
   #start(action: StepAction): void {
@@ -165,6 +168,8 @@ export class StepActions {
       if (abortReason || end.error instanceof Snooze || end.error instanceof RunEndedError) {
         return this.listener.onInterrupted(abortReason ?? end.error);
       }
+      // An undo has no stored failure, so that a retry of the job continues with it.
+      if (this.host.grant.replay.undoing) return this.listener.onInterrupted(end.error);
       if (!this.#isFinal(action, end.error)) {
         this.retrying.add(action.name);
         return this.listener.onInterrupted(end.error);
@@ -187,7 +192,7 @@ export class StepActions {
       if ("error" in end) return this.#encodeError(action, end.error);
       return encodeSuccess(action.name, end.result, action.elapsedMs);
     } catch (error) {
-      // The step has had its effect, so a retry would repeat it, and failing the job would skip the compensation.
+      // The step has had its effect, so a retry would repeat it, and failing the job would skip the undos.
       const message = `cannot store the step's outcome: ${messageOf(error)}`;
       const cause = "error" in end ? end.error : undefined;
       return this.#encodeError(action, new PermanentError(message, { reason: "invalid_result", cause }));
@@ -195,7 +200,7 @@ export class StepActions {
   }
 
   #encodeError({ name, elapsedMs }: StepAction, thrown: unknown): EncodedStep {
-    const step = encodeFailure({ name, type: "run", childCount: 0 }, failureOf(thrown), elapsedMs);
+    const step = encodeOutcome({ name, type: "run", childCount: 0 }, failureOf(thrown), elapsedMs);
     this.host.log(`step "${name}" failed: ${describeError(thrown)}`);
     return { ...step, thrown };
   }

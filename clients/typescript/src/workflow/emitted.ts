@@ -1,7 +1,6 @@
 /** Gives each value that a run emits outside steps its place, by which the cluster recognizes those of earlier runs. */
 
 import type { WireReplay } from "../wire.js";
-import type { StepHistory } from "./history.js";
 
 export class EmittedValues {
   count = 0;
@@ -19,13 +18,9 @@ export class EmittedValues {
   #hasRaced = false;
   /** Up to this place, an earlier run had work left that could emit more values. */
   readonly #unfinishedPlace: number;
-  /** The order of the first code step whose outcome no receipt covers, until the handler receives it. */
-  #awaitedOrder: number | undefined;
-  /** The steps at which the earlier run stopped, until the handler calls one of them. */
-  readonly #lastSteps = new Set<string>();
 
   constructor(
-    private readonly replay: WireReplay,
+    replay: WireReplay,
     private readonly send: (json: string) => void,
   ) {
     this.#lastPlace = replay.last_place ?? -1;
@@ -35,21 +30,8 @@ export class EmittedValues {
     this.#unfinishedPlace = replay.emitted === 0 ? (replay.received ?? -1) : -1;
   }
 
-  onLoaded(history: StepHistory): void {
-    for (const { name, type, status, order } of history.steps.values()) {
-      if (order < (this.replay.received ?? 0)) continue;
-      this.#lastSteps.add(name);
-      if (type === "run" && status !== "abandoned") this.#awaitedOrder = Math.min(order, this.#awaitedOrder ?? order);
-    }
-  }
-
-  onCalled(name: string): void {
-    if (this.#lastSteps.has(name)) this.#lastSteps.clear();
-  }
-
   onDelivered(order: number): void {
     if (order < 0) return;
-    if (order === this.#awaitedOrder) this.#awaitedOrder = undefined;
     this.#place = order + 1;
     this.#isSettled &&= this.#place <= this.#settledPlace;
   }
@@ -80,18 +62,14 @@ export class EmittedValues {
     const held = this.#held.splice(0);
     const ambiguous = this.#hasRaced ? this.#unsettled : new Set<number>();
     this.#unsettled = new Set();
-    // If a step was removed, later values take the place before it, and no count shows which of them are new.
-    const hasSkippedStep = this.#awaitedOrder !== undefined;
-    if (this.#lastSteps.size > 0) ambiguous.add(this.replay.received ?? 0);
-    const isSettled =
-      !hasSkippedStep && held.every(({ after }) => after <= this.#settledPlace && !ambiguous.has(after));
+    const isSettled = held.every(({ after }) => after <= this.#settledPlace && !ambiguous.has(after));
     if (isSettled && this.count === this.#settledCount) return;
 
     // Values can have moved between places, so an equal count at one place proves nothing if the total has changed.
     const total = [...this.#counts].reduce((sum, [after, count]) => sum + (after <= this.#settledPlace ? count : 0), 0);
     const hasShifted = this.#settledCount > 0 && this.#settledPlace <= this.#place && total !== this.#settledCount;
     for (const { after, number, json } of held) {
-      const isAmbiguous = hasShifted || hasSkippedStep || ambiguous.has(after) || after <= this.#unfinishedPlace;
+      const isAmbiguous = hasShifted || ambiguous.has(after) || after <= this.#unfinishedPlace;
       const count = isAmbiguous ? undefined : this.#counts.get(after);
       this.#sendAt(json, { after, number, count, uncertain: count === undefined || after > this.#settledPlace });
     }

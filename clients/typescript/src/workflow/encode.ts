@@ -1,15 +1,25 @@
 /** Checks the arguments of steps, and encodes steps for lease calls. */
 
+import { createHash } from "node:crypto";
+import type { JobRequest } from "../definition.js";
 import { isError, RaftqError } from "../errors.js";
-import { checkStorable, encodeJson } from "../json.js";
+import { checkStorable, copyJson, encodeJson, isRecord } from "../json.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
-import type { StepType } from "../wire.js";
-import type { StepOptions, WaitForOptions, WaitOptions } from "../worker/handler.js";
+import type { StepOptions, WaitForOptions } from "../worker/handler.js";
 import { checkDelay, failureFieldsOf, reasonOf } from "../worker/outcomes.js";
 import { summarizeError, truncate, typeOf } from "../worker/text.js";
-import type { PendingStep } from "./scheduler.js";
+import type { StepIdentity } from "./scheduler.js";
 
 const MAX_NAME_BYTES = 200;
+/** Leaves room for the names `undo(NAME)` and `changed(NAME)`. */
+export const MAX_INNER_NAME_BYTES = 190;
+export const RESERVED_NAME = /^(changed|undo)\(.*\)$/;
+const OPTION_NAMES = {
+  run: ["timeLimitMs", "retries", "undo"],
+  children: ["undo"],
+  sleep: [],
+  signal: ["timeoutMs", "signalName"],
+};
 const UNPRINTABLE = /[\p{Cc}\p{Cs}]/u;
 const MAX_RESULT_BYTES = 2 * 1024 * 1024;
 const MAX_DATA_BYTES = 64 * 1024;
@@ -28,13 +38,11 @@ export interface EncodedStep {
   isAbandonment?: boolean;
   resultJson?: string;
   sleepMs?: number;
-  /** The signal for which the step opens a wait. */
-  signal?: string;
+  /** Whether the call has to declare an undo for the step's children. */
+  hasUndo?: boolean;
   /** What the code of a failed step threw. */
   thrown?: unknown;
 }
-
-type StepIdentity = Pick<PendingStep, "name" | "type" | "childCount">;
 
 /** What the cluster stores about a failed step. */
 interface StepFailure {
@@ -45,25 +53,51 @@ interface StepFailure {
 }
 
 /** The cluster would reject an invalid name only after the step has run. */
-export function checkName(field: string, name: string): void {
-  if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > MAX_NAME_BYTES || UNPRINTABLE.test(name)) {
-    throw invalid(field, `expected 1 to ${MAX_NAME_BYTES} bytes of printable text`);
+export function checkName(field: string, name: string, maxBytes = MAX_NAME_BYTES): void {
+  if (typeof name !== "string" || name === "" || Buffer.byteLength(name) > maxBytes || UNPRINTABLE.test(name)) {
+    throw invalid(field, `expected 1 to ${maxBytes} bytes of printable text`);
   }
 }
 
-export function checkStepOptions(options: StepOptions): void {
-  checkOptionNames(options, ["timeLimitMs", "retries", "compensation"]);
-  const { timeLimitMs, retries } = options;
+export function checkCall({ name, type }: StepIdentity, options: StepOptions<never>): void {
+  if ("compensation" in options) {
+    throw invalid("compensation", "the option was removed; pass `undo` to the step that this one undoes");
+  }
+  checkOptionNames(options, OPTION_NAMES[type]);
+
+  const { timeLimitMs, retries, undo } = options;
+  checkName("name", name, undo ? MAX_INNER_NAME_BYTES : MAX_NAME_BYTES);
+  if (undo !== undefined && typeof undo !== "function") throw invalid("undo", "expected a function");
   if (timeLimitMs !== undefined) checkRange("timeLimitMs", timeLimitMs, 1, Infinity);
   if (retries !== undefined && !Number.isInteger(checkRange("retries", retries, 0, MAX_RETRIES))) {
     throw invalid("retries", `expected an integer, but got ${retries}`);
   }
 }
 
-export function checkCompensation(type: StepType, options: WaitOptions): void {
-  if (type === "children" || type === "sleep") checkOptionNames(options, ["compensation"]);
-  const { compensation = false } = options;
-  if (typeof compensation !== "boolean") throw invalid("compensation", "expected true or false");
+export function undoName(step: string): string {
+  return `undo(${step})`;
+}
+
+export function isUndoName(name: string): boolean {
+  return RESERVED_NAME.exec(name)?.[1] === "undo";
+}
+
+/** Identifies the work of a step's children. Invalid requests have no digest, and fail their step when it begins. */
+export function digestOf(requests: readonly JobRequest[]): string | undefined {
+  try {
+    const work = copyJson(requests.map(({ definition, payload }) => [[definition.kind, payload]]));
+    return createHash("sha256").update(encodeSorted(work)).digest("hex").slice(0, 32);
+  } catch {
+    return undefined;
+  }
+}
+
+/** A replacer cannot sort keys, because an object always lists its integer keys first. */
+function encodeSorted(value: unknown): string {
+  if (Array.isArray(value)) return `[${value.map(encodeSorted).join()}]`;
+  if (!isRecord(value)) return encodeJson(value, "payload");
+  const keys = Object.keys(value).sort();
+  return `{${keys.map((key) => `${JSON.stringify(key)}:${encodeSorted(value[key])}`).join()}}`;
 }
 
 export function encodeSuccess(name: string, result: unknown, wallMs: number): EncodedStep {
@@ -89,37 +123,27 @@ export function failureOf(thrown: unknown): StepFailure {
   return { error: summarizeError(thrown), error_type: type, reason: reasonOf(thrown), data };
 }
 
-export function encodeFailure(step: StepIdentity, failure: StepFailure, wallMs?: number): EncodedStep {
-  return encodeOutcome(step, failure, wallMs);
-}
-
 export function encodeAbandonment(step: StepIdentity, wallMs: number | undefined): EncodedStep {
   return { ...encodeOutcome(step, { abandoned: true }, wallMs), isAbandonment: true };
 }
 
-export function encodeChildren(name: string, specs: string[]): EncodedStep {
-  const json = `{"name":${JSON.stringify(name)},"type":"children","jobs":[${specs.join(",")}]}`;
-  return { name, json, childCount: specs.length, hasOutcome: false };
+export function encodeChildren({ name, digest }: StepIdentity, specs: string[], hasUndo: boolean): EncodedStep {
+  const json = `${JSON.stringify({ name, type: "children", digest }).slice(0, -1)},"jobs":[${specs.join(",")}]}`;
+  return { name, json, childCount: specs.length, hasOutcome: false, hasUndo };
 }
 
 export function encodeSleep(name: string, ms: number): EncodedStep {
   const sleepMs = checkDelay(ms, "ms");
-  return {
-    name,
-    json: JSON.stringify({ name, type: "sleep", ms: sleepMs }),
-    childCount: 0,
-    hasOutcome: false,
-    sleepMs,
-  };
+  const json = JSON.stringify({ name, type: "sleep", ms: sleepMs });
+  return { name, json, childCount: 0, hasOutcome: false, sleepMs };
 }
 
 export function encodeSignalWait(name: string, options: WaitForOptions): EncodedStep {
-  checkOptionNames(options, ["timeoutMs", "signalName", "compensation"]);
   const { timeoutMs = Infinity, signalName = name } = options;
   checkName("signalName", signalName);
   const timeout = timeoutMs === Infinity ? undefined : checkDelay(timeoutMs, "timeoutMs");
   const json = JSON.stringify({ name, type: "signal", signal: signalName, timeout_ms: timeout });
-  return { name, json, childCount: 0, hasOutcome: false, signal: signalName };
+  return { name, json, childCount: 0, hasOutcome: false };
 }
 
 /** Removes the steps for one call from the start of `queue`. */
@@ -138,11 +162,7 @@ export function joinSteps(steps: EncodedStep[]): string {
   return `[${steps.map((step) => step.json).join(",")}]`;
 }
 
-function encodeOutcome(
-  { name, type, childCount }: StepIdentity,
-  fields: object,
-  wallMs: number | undefined,
-): EncodedStep {
+export function encodeOutcome({ name, type, childCount }: StepIdentity, fields: object, wallMs?: number): EncodedStep {
   const children = type === "children" ? childCount : undefined;
   const step = { name, type, children, wall_ms: wallMs === undefined ? undefined : Math.round(wallMs), ...fields };
   return { name, json: encodeJson(step, "step"), childCount: 0, hasOutcome: true };

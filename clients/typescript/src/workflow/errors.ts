@@ -33,7 +33,7 @@ export class StepFailedError extends RaftqError {
   readonly error: string | null;
   /** The class name of the error that the step's code threw. */
   readonly errorType: string | null;
-  /** Such as `error`, `time`, `lost_contact`, `canceled`, `abandoned`, or the reason of a `PermanentError`. */
+  /** Such as `error`, `time`, `lost_contact`, `abandoned`, or the reason of a `PermanentError`. */
   readonly reason: string | null;
   /** The data of a `PermanentError`, or `{ code }` for another error that has a code. */
   readonly data: unknown;
@@ -61,13 +61,6 @@ export class StepTimedOutError extends StepFailedError {
   }
 }
 
-/** The job was canceled, and its handler has `compensateOnCancel`. */
-export class StepCanceledError extends StepFailedError {
-  static {
-    brand(this, "StepCanceledError");
-  }
-}
-
 /** Unwinds a handler whose run is over. Catching this error changes nothing. A suspension or continuation has no `cause`. */
 export class RunEndedError extends Error {
   static {
@@ -81,12 +74,9 @@ export class RunEndedError extends Error {
   }
 }
 
-/** The subclasses inherit their `name`, because handlers can recognize a failed step by it. */
+/** The subclass inherits its `name`, because handlers can recognize a failed step by it. */
 export function createStepError(step: string, failure: StepFailure, thrown: unknown): StepFailedError {
-  let type = StepFailedError;
-  if (failure.timedOut || failure.reason === "time") type = StepTimedOutError;
-  if (failure.reason === "canceled") type = StepCanceledError;
-
+  const type = failure.timedOut || failure.reason === "time" ? StepTimedOutError : StepFailedError;
   const error = new type(step, failure);
   originalErrors.set(error, thrown);
   return error;
@@ -97,14 +87,12 @@ export function originalErrorOf(error: unknown): unknown {
   return error instanceof StepFailedError ? (originalErrors.get(error) ?? error) : error;
 }
 
-export function isCausedByRunEnd(thrown: unknown): boolean {
-  let error = thrown;
-  for (let depth = 0; depth < MAX_CAUSE_DEPTH && isError(error); depth += 1) {
-    const { cause } = error;
-    if (error instanceof RunEndedError) return true;
-    error = cause;
-  }
-  return false;
+/** Whether `thrown` has this type, explicitly wraps such an error, or is a group of only such errors. */
+export function isCausedBy(type: new (step: string) => Error, thrown: unknown, depth = 0): boolean {
+  if (!isError(thrown) || depth === MAX_CAUSE_DEPTH) return false;
+  const { cause, errors } = thrown as Partial<AggregateError>;
+  const causes: unknown[] = Array.isArray(errors) && errors.length > 0 ? errors : [cause];
+  return thrown instanceof type || causes.every((inner) => isCausedBy(type, inner, depth + 1));
 }
 
 export function abandonedError(name: string): StepFailedError {

@@ -17,13 +17,17 @@ export class StoredStep {
   readonly name: string;
   readonly type: StepType;
   readonly status: WireStep["status"];
-  readonly isCancellation: boolean;
+  /** Whether a replay can omit the step. */
+  readonly isOptional: boolean;
+  readonly undo: WireStep["undo"];
+  readonly digest: WireStep["digest"];
+  /** The steps are undone in descending order of this number. */
+  readonly position: number;
   readonly childCount: number;
   /** The name of the signal, if the step waits for one. */
-  readonly signal: string;
+  readonly signal: WireStep["signal"];
   /** The position of the outcome in a replay. */
   readonly order: number;
-  readonly durationMs: number;
   /** The wall time at which an open sleep or timed wait ends. */
   readonly until: number | undefined;
   /** What the step's code threw, if this worker ran it. */
@@ -36,12 +40,14 @@ export class StoredStep {
     this.name = step.name;
     this.type = step.type;
     this.status = step.status;
-    this.isCancellation = step.status === "error" && step.reason === "canceled";
+    this.isOptional = step.optional === true;
+    this.undo = step.undo;
+    this.digest = step.digest;
+    this.position = step.position ?? 0;
     this.childCount = step.children ?? 0;
-    this.signal = step.signal ?? step.name;
+    this.signal = step.signal;
     this.thrown = own?.thrown;
     this.order = step.order ?? Infinity;
-    this.durationMs = (step.ended_at ?? 0) - (step.started_at ?? step.ended_at ?? 0);
     this.until = step.until ?? undefined;
 
     if (step.status !== "success") this.#json = encodeJson({ step, children }, "step");
@@ -53,6 +59,11 @@ export class StoredStep {
     return this.status === "waiting";
   }
 
+  /** False for an open wait, and for a step of which the cluster knows only that it has an undo. */
+  get hasOutcome(): boolean {
+    return this.order !== Infinity;
+  }
+
   get bytes(): number {
     return STEP_OVERHEAD_BYTES + this.name.length + Buffer.byteLength(this.#json);
   }
@@ -61,7 +72,7 @@ export class StoredStep {
     return this.#json === other.#json;
   }
 
-  /** Only for a step that is not open. */
+  /** Only for a step that has an outcome. */
   decodeOutcome(): StepOutcome {
     if (this.status === "success") return { value: this.type === "sleep" ? undefined : decodeJson(this.#json) };
     if (this.status === "abandoned") return { error: abandonedError(this.name) };
@@ -83,30 +94,13 @@ export class StepHistory {
   /** Undefined until the cluster has stored a step. */
   version: string | undefined;
   bytes = 0;
-  /** Such a history could differ from the cluster's, so it is not cached. */
-  hasUnconfirmedChange = false;
 
   hasOpen(names: Iterable<string>): boolean {
     for (const name of names) if (this.steps.get(name)?.isOpen) return true;
     return false;
   }
 
-  /** Returns the stored step of this name. Throws if it is not the step that the handler calls. */
-  findMatching(name: string, type: StepType, childCount: number): StoredStep | undefined {
-    const stored = this.steps.get(name);
-    if (stored && (stored.type !== type || stored.childCount !== childCount)) {
-      throw new Error("it was recorded with another type or number of children; rename the step, or rerun the job");
-    }
-    return stored;
-  }
-
-  /** Forgets a wait that the next call asks the cluster to void. */
-  withdraw(name: string): void {
-    this.steps.delete(name);
-    this.hasUnconfirmedChange = true;
-  }
-
-  /** A compensation can suspend the job before the handler throws a step's error again. */
+  /** The job can suspend before the handler throws a step's error again. */
   keepOriginalErrorsOf(earlier: StepHistory): void {
     for (const step of earlier.steps.values()) {
       const current = step.thrown === undefined ? undefined : this.steps.get(step.name);
@@ -161,7 +155,7 @@ export class HistoryCache {
 
   put(jobId: number, history: StepHistory): void {
     this.take(jobId);
-    if (history.version === undefined || history.hasUnconfirmedChange || history.bytes > this.maxBytes) return;
+    if (history.version === undefined || history.bytes > this.maxBytes) return;
     this.#entries.set(jobId, { history, bytes: history.bytes });
     this.#bytes += history.bytes;
     for (const oldest of this.#entries.keys()) {

@@ -13,10 +13,11 @@ export interface WorkflowHost {
   readonly grant: Grant;
   /** When the grant arrived, in `monotonicNow()` time. */
   readonly grantedAt: number;
-  readonly compensatesOnCancel: boolean;
+  /** Whether the run only compares the handler with the history, and has no lease. */
+  readonly isCheck: boolean;
   readonly pendingWorkTimeoutMs: number;
-  /** Whether an earlier run was suspended although its handler had work outside steps. */
-  readonly isPatient: boolean;
+  /** How long to wait for work outside steps, if an earlier run was suspended although it had such work. */
+  readonly patienceMs: number | undefined;
   readonly work: OutsideWork;
   readonly slots: Slots;
   /** The attempt's number in `slots`. */
@@ -25,6 +26,8 @@ export interface WorkflowHost {
   readonly emitted: EmittedValues;
   /** The retries that the job has used. */
   failures(): number;
+  /** Whether the handler has submitted a job or sent a signal outside steps. */
+  hasSubmitted(): boolean;
   abortReason(): JobAbortedError | undefined;
   /** Whether a graceful stop of the worker or of this run has begun. */
   isStopping(): boolean;
@@ -38,13 +41,11 @@ export interface WorkflowHost {
   restartTimeLimit(): void;
   timesOutAt(): number;
   /** Undoes this run's suspension, and makes the job's next run on this worker patient. */
-  resumePatiently(): void;
+  resumePatiently(patienceMs: number): void;
   /** Keeps the rejections that follow from the end of the run from counting as unhandled. */
   expectRejections(): void;
   /** Appends a line to the job's log, even during a replay. */
   log(text: string): void;
-  /** Reports a problem to the worker's `onError`. */
-  warn(message: string): void;
   /** Stops waiting for the handler. */
   abandonHandler(): void;
 }

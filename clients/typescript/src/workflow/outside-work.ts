@@ -5,32 +5,49 @@
  * `process.getActiveResourcesInfo()` lists more timers or I/O after such a turn than before it, the handler has started
  * them. The estimate only delays a suspension. `SuspensionRule` deals with the work that the estimate misses, such as a
  * query on an open connection.
+ *
+ * Only a `setTimeout` that the handler calls in such a turn is known exactly. Later ones can belong to a library that
+ * renews its timer forever.
  */
 
-import { afterCurrentTurn } from "../timers.js";
+import { createHook } from "node:async_hooks";
+import { currentOwner } from "../scope.js";
+import { afterMicrotasks } from "../timers.js";
 
 /** Omits the resources that are never awaited, such as the pipe that the first `console.log` opens. */
 const WORK_TYPE = /^(Timeout|Process|FSReq|GetAddrInfo|Connect|TCPSocket)/;
-const RESOLVED = Promise.resolve();
 
 /** Numbers of resources by type. */
 type ResourceCounts = Map<string, number>;
 
+/** Without these private fields of Node.js, a timer is only estimated. */
+type Timer = NodeJS.Timeout & { _destroyed?: boolean; _repeat?: number | null };
+
 export class OutsideWork {
+  /** Enabled only during turns, because a hook slows down every promise. */
+  static readonly #timerHook = createHook({
+    init(_id, type, _trigger, resource) {
+      const work = type === "Timeout" ? OutsideWork.#turn?.owner : undefined;
+      if (work && work.scope === currentOwner()) work.#timers.add(resource as Timer);
+    },
+  });
   /** The handler that is taking its turn, and the resources before that turn. */
   static #turn: { owner: OutsideWork; before: ResourceCounts } | undefined;
   /** False for a handler that was not expected to call a step. */
   isWatchedFromStart = false;
   /** The resources that the handler has started and that may still be active. */
   readonly #started: ResourceCounts = new Map();
-  /** The types of further resources whose work was only presumed to have ended. */
-  readonly #presumedFinished = new Set<string>();
+  readonly #timers = new Set<Timer>();
+
+  /** `scope` is the owner of the handler's own code. */
+  constructor(private readonly scope: object) {}
 
   /** Attributes no further resources to the handler that ran last. */
   static endTurn(): void {
     const turn = OutsideWork.#turn;
     if (!turn) return;
     OutsideWork.#turn = undefined;
+    OutsideWork.#timerHook.disable();
 
     const started = turn.owner.#started;
     for (const [type, count] of countResources()) {
@@ -49,11 +66,19 @@ export class OutsideWork {
     OutsideWork.endTurn();
     const turn = { owner: this, before: countResources() };
     OutsideWork.#turn = turn;
-
-    const endOwnTurn = (): void => {
+    OutsideWork.#timerHook.enable();
+    afterMicrotasks(() => {
       if (OutsideWork.#turn === turn) OutsideWork.endTurn();
-    };
-    void RESOLVED.then(() => afterCurrentTurn(endOwnTurn));
+    });
+  }
+
+  /** Whether the handler has a timer that is going to fire once, and that keeps the process alive. */
+  get hasTimer(): boolean {
+    for (const timer of this.#timers) {
+      if (timer._destroyed === false && timer._repeat === null && timer.hasRef()) return true;
+      this.#timers.delete(timer);
+    }
+    return false;
   }
 
   /** The handler has continued on its own, so one of its branches has finished some work. */
@@ -66,21 +91,11 @@ export class OutsideWork {
 
   /** The handler awaits no step, so it probably has no other branch, and has waited for all of its work. */
   markAllFinished(): void {
-    this.markBranchFinished();
-    for (const type of this.#started.keys()) this.#presumedFinished.add(type);
     this.#started.clear();
   }
 
-  /** Whether the presumption of `markAllFinished` could be wrong. That is too weak a sign to delay a suspension. */
-  mightHaveSlowerBranch(): boolean {
-    if (this.#presumedFinished.size === 0) return false;
-
-    const active = countResources();
-    for (const type of this.#presumedFinished) if (!active.has(type)) this.#presumedFinished.delete(type);
-    return this.#presumedFinished.size > 0;
-  }
-
   mightBePending(): boolean {
+    if (this.hasTimer) return true;
     if (this.#started.size === 0) return false;
 
     // The counts include the rest of the process, so only a count of zero proves that the work has ended.

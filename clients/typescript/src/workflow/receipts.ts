@@ -1,9 +1,7 @@
-/** Tracks what the handler has received. From that, the cluster decides about signals, replays and cancellations. */
+/** Tracks what the handler has received. From that, the cluster decides about signals and replays. */
 
 import type { WireReceipt, WireReplay } from "../wire.js";
-import type { EncodedStep } from "./encode.js";
-import { StepCanceledError } from "./errors.js";
-import type { StepHistory, StoredStep } from "./history.js";
+import type { StoredStep } from "./history.js";
 import type { Delivery, PendingStep } from "./scheduler.js";
 
 export class ReceiptTracker {
@@ -11,32 +9,16 @@ export class ReceiptTracker {
   readonly #unread: Set<string>;
   /** The waits for signals that the handler has called, and that are open or unread. */
   readonly #calledWaits = new Map<string, PendingStep>();
-  /** The waits for signals that were open or unread at the grant, until the handler calls them. */
-  readonly #unreachedWaits = new Set<string>();
-  /** The waits whose signals an earlier run has consumed, until the handler calls them. */
-  readonly skippedSignals = new Set<string>();
-  /** The waits that give their signals back if the attempt fails. */
-  readonly returnedWaits: string[] = [];
   /** The unread waits whose promises have their value. */
   readonly #deliveredWaits = new Set<PendingStep>();
-  readonly #canceledSteps: PendingStep[] = [];
   /** One more than the highest order that was delivered, and than the highest to which the handler has fully reacted. */
   #delivered = 0;
   #received = 0;
   /** The number of values that the handler had emitted by then, or 0 if more might have followed. */
   #emitted = 0;
-  /** The steps that the handler has marked as compensations. */
-  readonly compensations = new Set<string>();
 
-  constructor(
-    private readonly history: StepHistory,
-    replay: WireReplay,
-  ) {
+  constructor(replay: WireReplay) {
     this.#unread = new Set(replay.unread);
-    for (const step of history.steps.values()) {
-      if (this.#canHoldSignal(step)) this.#unreachedWaits.add(step.name);
-      else if (step.type === "signal" && step.status === "success") this.skippedSignals.add(step.name);
-    }
   }
 
   /** The waits that keep their signals during a suspension, because the handler can still await them. */
@@ -50,8 +32,6 @@ export class ReceiptTracker {
   }
 
   onCalled(step: PendingStep): void {
-    this.#unreachedWaits.delete(step.name);
-    this.skippedSignals.delete(step.name);
     if (step.type === "signal") this.#calledWaits.set(step.name, step);
   }
 
@@ -59,9 +39,8 @@ export class ReceiptTracker {
     if (type === "signal" && status === "success") this.#unread.add(name);
   }
 
-  onDelivered({ step, outcome, order }: Delivery): void {
+  onDelivered({ step, order }: Delivery): void {
     this.#delivered = Math.max(this.#delivered, order + 1);
-    if ("error" in outcome && outcome.error instanceof StepCanceledError) this.#canceledSteps.push(step);
     if (this.#unread.has(step.name)) this.#deliveredWaits.add(step);
     else this.#calledWaits.delete(step.name);
   }
@@ -80,45 +59,12 @@ export class ReceiptTracker {
     this.#unread.delete(name);
   }
 
-  /** Removes and returns the stored waits that would take the signals of `newSteps`, as after a deploy that renames them. */
-  withdrawWaitsFor(newSteps: EncodedStep[]): string[] {
-    if (this.#unreachedWaits.size === 0) return [];
-    const signals = new Set(newSteps.flatMap((step) => step.signal ?? []));
-    if (signals.size === 0) return [];
-
-    const withdrawn = [...this.#unreachedWaits].filter((name) => {
-      const stored = this.history.steps.get(name);
-      return stored && this.#canHoldSignal(stored) && signals.has(stored.signal);
-    });
-    for (const name of withdrawn) {
-      this.#unreachedWaits.delete(name);
-      this.#unread.delete(name);
-      this.history.withdraw(name);
-    }
-    return withdrawn;
-  }
-
-  /** Selects the waits that have taken the place of skipped waits, unless a later step may have acted on their signals. */
-  returnReplacedSignals(): void {
-    const outcomes = [...this.history.steps.values()].filter((step) => !step.isOpen).sort((a, b) => b.order - a.order);
-    const signals = new Set(outcomes.filter((step) => this.skippedSignals.has(step.name)).map((step) => step.signal));
-    for (const { name, type, signal } of outcomes) {
-      if (type === "run" || type === "children" || this.skippedSignals.has(name)) return;
-      if (type === "signal" && signals.has(signal)) this.returnedWaits.push(name);
-    }
-  }
-
   /** An outcome counts as received only if the handler has awaited it. */
   toReceipt(): WireReceipt {
     return {
       received: this.#received,
       ...(this.#emitted > 0 && { emitted: this.#emitted }),
       read: [...this.#deliveredWaits].filter((step) => step.isAwaited).map((step) => step.name),
-      canceled: this.#canceledSteps.some((step) => step.isAwaited),
     };
-  }
-
-  #canHoldSignal({ name, type, isOpen }: StoredStep): boolean {
-    return type === "signal" && (isOpen || this.#unread.has(name));
   }
 }

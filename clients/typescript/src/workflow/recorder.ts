@@ -3,7 +3,7 @@
 import type { WireReceipt, WireStepPage } from "../wire.js";
 import type { StepCall } from "../worker/protocol.js";
 import type { StepAction } from "./action.js";
-import { type EncodedStep, joinSteps } from "./encode.js";
+import { type EncodedStep, joinSteps, undoName } from "./encode.js";
 import { readPages, type StepHistory, type StoredStep } from "./history.js";
 import type { WorkflowHost } from "./host.js";
 
@@ -25,31 +25,32 @@ export class StepRecorder {
     private readonly history: StepHistory,
   ) {
     this.hasStoredState = history.steps.size > 0;
+    // No replay calls an undo, but each further one is progress that restores the job's retries.
+    for (const { name, undo } of history.steps.values()) if (undo === "done") this.reached.add(undoName(name));
   }
 
-  /** `actions` replaces the list of running steps. */
-  record(steps: EncodedStep[], actions: StepAction[], receipt: WireReceipt): void {
+  /** `actions` replaces the list of running steps. `undos` names the stored steps that have gained an undo. */
+  record(steps: EncodedStep[], actions: StepAction[], receipt: WireReceipt, undos: string[]): void {
     this.inFlight = steps;
     this.receipt = receipt;
     for (const { name, hasOutcome } of steps) if (hasOutcome) this.reached.add(name);
-    for (const action of actions) action.isAnnounced = true;
+    for (const action of actions) {
+      if (action.options.undo && !action.isAnnounced) undos.push(action.name);
+      action.isAnnounced = true;
+    }
 
     const running = actions
       .map(({ name, options }) => ({ name, retries: options.retries }))
       .sort((a, b) => Number(a.retries === undefined) - Number(b.retries === undefined))
       .slice(0, MAX_ANNOUNCED);
-    this.host.record(this.toCall(steps, receipt, running));
+    this.host.record(this.toCall(steps, receipt, undos, running));
   }
 
-  toCall(steps: EncodedStep[], receipt: WireReceipt, running?: object[]): StepCall {
-    const stepsJson = joinSteps(steps);
-    const fields = {
-      since: this.history.version,
-      reached: this.reached.size,
-      compensate_on_cancel: this.host.compensatesOnCancel || undefined,
-      running,
-    };
-    return { stepsJson, fieldsJson: JSON.stringify(fields).slice(1, -1), receipt };
+  toCall(steps: EncodedStep[], receipt: WireReceipt, undos: string[], running?: object[]): StepCall {
+    for (const { name, hasUndo } of steps) if (hasUndo) undos.push(name);
+    const { version: since } = this.history;
+    const fields = { since, reached: this.reached.size, running, undos: undos.length > 0 ? undos : undefined };
+    return { stepsJson: joinSteps(steps), fieldsJson: JSON.stringify(fields).slice(1, -1), receipt };
   }
 
   /** Returns the pages that the call in flight has changed. `first` is the page in the call's result. */

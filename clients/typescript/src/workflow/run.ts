@@ -4,57 +4,52 @@
  * A handler receives every outcome from the history, even that of a step that has just run, so the first run cannot
  * differ from a replay. Step calls and events only change the queues below. `#advance` acts on those queues whenever
  * the handler has no outcome to receive.
+ *
+ * No step begins until the handler has called all required steps of its history. In an undo run or a check, no step
+ * begins at all: the replay only supplies the undos.
  */
 
+import { AsyncResource } from "node:async_hooks";
 import type { JobRequest } from "../definition.js";
-import { hasCode, messageOf } from "../errors.js";
+import { messageOf } from "../errors.js";
+import { currentOwner, outsideHandler } from "../scope.js";
 import { monotonicNow } from "../timers.js";
-import { invalid } from "../validate.js";
-import { errorFromWire, type StepType, type WireError, type WireReceipt, type WireStepPage } from "../wire.js";
-import type { StepOptions, WaitForOptions, WaitOptions } from "../worker/handler.js";
-import { invalidatesResult, type JobAbortedError, PermanentError } from "../worker/outcomes.js";
+import { errorFromWire, type Grant, type WireError, type WireReceipt, type WireStepPage } from "../wire.js";
+import { invalidatesResult, type JobAbortedError } from "../worker/outcomes.js";
 import { StepAction } from "./action.js";
 import { StepActions } from "./actions.js";
-import { findObstacle, warnOfOpenChildren, withoutDefaults } from "./continuation.js";
-import {
-  checkCompensation,
-  checkName,
-  checkStepOptions,
-  encodeAbandonment,
-  encodeChildren,
-  type EncodedStep,
-  encodeFailure,
-  encodeSignalWait,
-  encodeSleep,
-  failureOf,
-  MAX_CHILDREN,
-  takeCall,
-} from "./encode.js";
+import { StepCalls, type StepRequest } from "./calls.js";
+import { withoutDefaults } from "./continuation.js";
+import { checkCall, encodeAbandonment, type EncodedStep, encodeOutcome, RESERVED_NAME, takeCall } from "./encode.js";
 import { abandonedError, RunEndedError } from "./errors.js";
-import { type Begin, FinalRun, type HeldStep } from "./final-run.js";
 import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
 import type { Interruption, WorkflowHost } from "./host.js";
 import { SlotLoan } from "./lending.js";
-import type { StepPromise } from "./promises.js";
+import { PassiveReplay } from "./passive-replay.js";
 import { parseEntrants, runRace } from "./race.js";
 import { ReceiptTracker } from "./receipts.js";
 import { StepRecorder } from "./recorder.js";
 import { outcomeOfRejectedSteps } from "./rejection.js";
 import { ReplayProgress } from "./replay.js";
+import * as rules from "./rules.js";
 import { type Delivery, type PendingStep, StepScheduler } from "./scheduler.js";
-import { currentOwner, outsideHandler } from "../scope.js";
-import { type BlockedAction, findLongDelays, SuspensionRule } from "./suspension.js";
+import { type BlockedAction, findLongDelays, SuspensionRule, WORK_POLL_MS } from "./suspension.js";
+import { Undos } from "./undos.js";
 
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
 const MAX_CALLS_AFTER_END = 100;
-const DEFAULT_GRACE_MS = 5_000;
+/** Stands for a call that is no step, and that has ended the run. */
+const NO_STEP = { name: "", type: "run", childCount: 0 } as const;
 
 export class WorkflowRun {
   interruption: Interruption | undefined;
   readonly replay: ReplayProgress;
   readonly suspension: SuspensionRule;
-  readonly finalRun: FinalRun;
+  readonly calls: StepCalls;
+  readonly undos: Undos;
+  /** Set in an undo run and in a check. */
+  readonly passive: PassiveReplay | undefined;
   /** The failed steps after which no other step has started. */
   readonly failedSteps = new Set<string>();
   /** The failures that will join `failedSteps` when the handler receives them. */
@@ -65,7 +60,13 @@ export class WorkflowRun {
   readonly #actions: StepActions;
   readonly #loan: SlotLoan;
   readonly #receipts: ReceiptTracker;
-  readonly #names = new Set<string>();
+  /** The latest wait for each signal. */
+  readonly #signalWaits = new Map<string, PendingStep>();
+  /** Begins the steps that the handler has called while the replay was behind. */
+  readonly #held: (() => void)[] = [];
+  /** The cause of a final run, until the handler has received it from one of the steps in `#failing`. */
+  #finalCause: Grant["job"]["final_run"];
+  readonly #failing = new Set<string>();
   /** The steps that no call has sent yet. The failures of a final run count as waits, because they begin like waits. */
   #outcomes: EncodedStep[] = [];
   #abandonments: EncodedStep[] = [];
@@ -75,8 +76,6 @@ export class WorkflowRun {
   #interruptedSteps: string[] | undefined;
   /** Whether the latest poll has found another job that needs the slot. */
   #isContended = false;
-  /** When to stop waiting for the steps that ignore an abort. */
-  #graceEndsAt = Infinity;
   #hasEnded = false;
   /** Created on first use, because most runs end without a pending step, and a stack trace is costly. */
   #endError: RunEndedError | undefined;
@@ -87,12 +86,14 @@ export class WorkflowRun {
     private readonly host: WorkflowHost,
     private readonly history: StepHistory,
   ) {
-    this.finalRun = new FinalRun(host, history);
-    host.emitted.onLoaded(history);
+    const { job, replay } = host.grant;
+    this.#finalCause = job.final_run;
+    this.calls = new StepCalls(this, host);
+    this.undos = new Undos(history, replay.undoing && !host.isCheck ? this : undefined);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
-    this.replay = new ReplayProgress(history, host.grant.replay);
-    this.#receipts = new ReceiptTracker(history, host.grant.replay);
+    this.replay = new ReplayProgress(history, replay);
+    this.#receipts = new ReceiptTracker(replay);
     this.suspension = new SuspensionRule(host);
     this.#actions = new StepActions(host, this.#recorder, {
       onOutcome: (step) => this.#outcomes.push(step),
@@ -100,12 +101,13 @@ export class WorkflowRun {
       onEnded: () => this.#scheduler.scheduleTurn(),
     });
     this.#scheduler = new StepScheduler(host.work, {
-      holdUntil: (order) => this.#holdUntil(order),
+      holdUntil: (delivery) => this.#holdUntil(delivery),
       onDelivered: (delivery) => this.#onDelivered(delivery),
       hasStepToStart: () => this.#actions.hasUnstarted,
       onIdle: () => this.#advance(),
     });
     this.#loan = new SlotLoan(host, this.#scheduler);
+    this.passive = replay.undoing || host.isCheck ? new PassiveReplay(this, this.#scheduler) : undefined;
   }
 
   /** The action of this run whose code is the caller. */
@@ -120,91 +122,97 @@ export class WorkflowRun {
 
   /** Whether the cluster grants a final run if this attempt is the last, and its handler did not raise the error. */
   get earnsFinalRun(): boolean {
-    return this.#recorder.hasStoredState && !this.finalRun.cause;
+    return this.#recorder.hasStoredState && !this.#finalCause && !this.passive;
   }
 
-  step(name: string, code: () => unknown, options: StepOptions): Promise<unknown> {
-    const begin: Begin = (_, actual) => {
-      if (typeof code !== "function") throw invalid("action", "expected a function");
-      checkStepOptions(options);
-      this.#actions.add(new StepAction(this, name, code, actual));
-    };
-    return this.#call(name, "run", 0, begin, options);
-  }
-
-  all(name: string, requests: readonly JobRequest[], options: WaitOptions): Promise<unknown> {
-    const count = Array.isArray(requests) ? requests.length : NaN;
-    const begin: Begin = (step) => {
-      if (!(count <= MAX_CHILDREN)) throw invalid("jobs", `expected an array of at most ${MAX_CHILDREN} jobs`);
-      void this.#prepareChildren(step, [...requests]);
-    };
-    return this.#call(name, "children", count, begin, options);
-  }
-
-  child(name: string, request: JobRequest, options: WaitOptions): Promise<unknown> {
-    const children = this.all(name, [request], options) as StepPromise<unknown[]>;
-    return outsideHandler(() => children.map(([result]) => result));
-  }
-
-  sleep(name: string, ms: number, options: WaitOptions): Promise<unknown> {
-    return this.#call(name, "sleep", 0, () => this.#newWaits.push(encodeSleep(name, ms)), options);
-  }
-
-  waitFor(name: string, options: WaitForOptions): Promise<unknown> {
-    return this.#call(name, "signal", 0, () => this.#newWaits.push(encodeSignalWait(name, options)), options);
+  /** Replays the step if it has an outcome, and otherwise begins it. */
+  call(request: StepRequest): Promise<unknown> {
+    const outer = this.currentAction;
+    return outsideHandler(() => {
+      this.#interruptIfAborted();
+      const step = this.#scheduler.create(request);
+      if (!this.#hasEnded) this.#guard(step, outer, () => this.#accept(step, request, outer));
+      else if (!this.history.steps.get(step.name)?.isOpen) this.suspension.onLateProgress();
+      return this.#hasEnded && step.position === undefined ? this.#rejectAfterEnd(step) : step.promise;
+    });
   }
 
   race(steps: unknown): Promise<unknown> {
+    const outer = this.currentAction;
     return outsideHandler(() => {
       try {
         const entrants = parseEntrants(steps);
         // The loser of an earlier run stays a loser, even if a retry has reopened the winner.
-        for (const { step } of entrants)
-          if (this.history.steps.get(step.name)?.status === "abandoned") this.#abandon(step);
+        for (const { step } of entrants) if (this.replay.required.delete(step.name)) this.#abandon(step);
+        this.#releaseHeldSteps();
         return runRace(entrants, (step) => this.#abandon(step));
       } catch (error) {
-        this.#interrupt({ cause: new PermanentError(`cannot race the steps: ${messageOf(error)}`) });
-        return this.#rejectAfterEnd(this.#scheduler.create("", "run", 0));
+        this.#refuse(`cannot race the steps: ${messageOf(error)}`, outer);
+        return this.#rejectAfterEnd(this.#scheduler.create(NO_STEP));
       }
     });
   }
 
   /** Ends the run immediately, so that neither a missing `return` nor a `catch` can prevent the continuation. */
   continueAs(request: JobRequest): Promise<unknown> {
-    const obstacle = findObstacle(this.currentAction, this.#receipts);
+    const { host, currentAction: outer } = this;
     return outsideHandler(() => {
-      const abortReason = this.host.abortReason();
-      if (this.#hasEnded) {
-        this.suspension.onLateProgress();
-      } else if (invalidatesResult(abortReason)) {
-        this.#interrupt({ cause: abortReason });
-      } else if (obstacle) {
-        this.#receipts.returnReplacedSignals();
-        this.#interrupt({ cause: new PermanentError(`cannot continue as a new job: ${obstacle}`) });
-      } else {
-        const { host } = this;
-        warnOfOpenChildren(host, this.history, this.#scheduler.pending.values(), this.#receipts.compensations);
+      const abortReason = host.abortReason();
+      if (this.#hasEnded) this.suspension.onLateProgress();
+      else if (invalidatesResult(abortReason)) this.#interrupt({ cause: abortReason });
+      else if (outer) this.#refuse(`cannot continue: move the call out of the step "${outer.name}"`, outer);
+      else if (this.passive) this.passive.onHandlerEnded();
+      else this.checkSuccess("continue as a new job");
+
+      if (!this.#hasEnded && !this.passive) {
         const continuation = host.encodeJobs([withoutDefaults(request, host.grant)]).then((specs) => specs.join());
         // The attempt awaits the spec only after the handler has unwound.
         continuation.catch(() => undefined);
         this.replay.end();
-        this.startRemainingSteps();
         this.#interrupt({ continuation });
       }
-      return this.#rejectAfterEnd(this.#scheduler.create("", "run", 0));
+      return this.#rejectAfterEnd(this.#scheduler.create(NO_STEP));
     });
   }
 
-  /** Returns the receipt for the `finish` call. `compensating` means that the handler has passed on a step's error. */
-  finalReceipt(outcome: "success" | "failure", compensating: boolean): WireReceipt {
-    const receipt = this.#receipt([], this.#actions.announced);
-    if (outcome === "success") return receipt;
+  /** Ends the run as diverged, unless the handler has repeated its history. */
+  checkHistory(state = "has ended"): void {
+    if (this.replay.isBehind) this.#interrupt(rules.skippedSteps(this.replay.required, state));
+  }
 
-    Object.assign(receipt, { compensating, withdrawn: this.#receipts.returnedWaits });
+  /** Ends the run unless the job can succeed now. */
+  checkSuccess(action: string): void {
+    this.checkHistory();
+    const problem = rules.findUnfinished(this.#scheduler.pending.values());
+    if (problem) this.#refuse(`cannot ${action}: ${problem}`);
+  }
+
+  /** Throws if a replay would repeat, or is repeating, the submission or signal that the handler's own code is sending. */
+  checkSubmission(): void {
+    const isRepeated = this.replay.uncalled.size > 0 && rules.hasWait(this.history.steps.values());
+    const isUnsafe = isRepeated || rules.hasWait(this.#scheduler.pending.values());
+    if (!isUnsafe && !this.passive && this.interruption?.outcome?.type !== "suspension") return;
+
+    if (this.#hasEnded) this.suspension.onLateProgress();
+    else if (isUnsafe) this.#refuse(rules.REPEATED_SUBMISSION);
+    this.host.expectRejections();
+    throw new RunEndedError(rules.misuse(rules.REPEATED_SUBMISSION));
+  }
+
+  /** Returns the receipt for the `finish` call. */
+  finalReceipt(isFailure: boolean): WireReceipt {
+    const receipt = this.#receipt();
+    if (!isFailure) return receipt;
+
     const { retrying, delayedNames: backoff } = this.#actions;
     if (!this.#interruptedSteps) return { ...receipt, backoff };
     const resume = this.#interruptedSteps.some((name) => !retrying.has(name)) || this.suspension.mightHaveWork;
     return { ...receipt, backoff, retrying: [...retrying], resume };
+  }
+
+  /** Returns the stored steps that have gained an undo. Code that might still diverge must leave no trace. */
+  takeNewUndos(): string[] {
+    return this.replay.isBehind && !this.passive?.isOver ? [] : this.undos.undeclared.splice(0);
   }
 
   onRecorded(error: WireError | undefined, page: WireStepPage | undefined): void {
@@ -217,11 +225,6 @@ export class WorkflowRun {
 
   onAborted(reason: JobAbortedError): void {
     this.#actions.abortStarted(reason);
-    // After a shutdown or a lost lease, a step that is still running must keep its job from being released.
-    if (reason.cause === "timeout" || reason.cause === "canceled") {
-      const graceMs = this.host.grant.job.grace_ms ?? DEFAULT_GRACE_MS;
-      this.#graceEndsAt = Math.min(this.#graceEndsAt, monotonicNow() + graceMs);
-    }
     this.#scheduler.scheduleTurn();
   }
 
@@ -237,16 +240,11 @@ export class WorkflowRun {
     this.#follower.stop();
     if (this.#scheduler.pending.size > 0) this.host.expectRejections();
     this.#scheduler.rejectAll(() => (this.#endError ??= new RunEndedError(this.interruption?.cause)));
-  }
-
-  /** Before a success: starts the steps that the handler has called without awaiting them. Their outcomes are not recorded. */
-  startRemainingSteps(): void {
-    this.#actions.startRemaining();
+    if (this.passive) this.host.abandonHandler();
   }
 
   /** Before a success: waits until the abandonments have committed. */
   async commitAbandonments(): Promise<void> {
-    this.#actions.forgetStarted();
     if (this.#isAbandoning) await this.#drain();
   }
 
@@ -266,80 +264,112 @@ export class WorkflowRun {
     return !this.#scheduler.hasDeliveries && !this.#isAbandoning;
   }
 
+  get #mustYield(): boolean {
+    return this.host.isStopping() || this.#loan.isOverdue;
+  }
+
   #drain(): Promise<void> {
     this.#scheduler.scheduleTurn();
     return new Promise((resolve) => (this.#onDrained = resolve));
   }
 
-  /** Replays the step if it is stored, and otherwise calls `begin`. */
-  #call(name: string, type: StepType, childCount: number, begin: Begin, options: StepOptions): Promise<unknown> {
-    const outer = this.currentAction;
-    return outsideHandler(() => {
-      this.#interruptIfAborted();
-      const step = this.#scheduler.create(name, type, childCount);
-      try {
-        if (!this.#hasEnded) this.#accept(step, outer, begin, options);
-        else if (!this.history.steps.get(name)?.isOpen) this.suspension.onLateProgress();
-      } catch (error) {
-        this.#failPermanently(name, error);
-      }
-      return this.#hasEnded && step.position === undefined ? this.#rejectAfterEnd(step) : step.promise;
-    });
+  /** Treats an error of `action` as a misuse of the step. */
+  #guard({ name }: PendingStep, outer: StepAction | undefined, action: () => void): void {
+    try {
+      action();
+    } catch (error) {
+      this.#refuse(`cannot complete step "${String(name)}": ${messageOf(error)}`, outer);
+    }
   }
 
-  #accept(step: PendingStep, outer: StepAction | undefined, begin: Begin, options: StepOptions): void {
-    const stored = this.#register(step, outer);
-    checkCompensation(step.type, options);
-    if (options.compensation) this.#receipts.compensations.add(step.name);
-    this.finalRun.onCalled(step, options);
-    this.host.emitted.onCalled(step.name);
-    this.#scheduler.add(step);
-    this.#receipts.onCalled(step);
-
-    // Such a step is never stored, and only a fixed position keeps the winner of a race.
-    if (step.type === "children" && step.childCount === 0) {
-      return this.#scheduler.complete({ step, outcome: { value: [] }, order: -1 });
-    }
-    if (stored && !stored.isOpen) {
-      this.replay.markCalled();
-      return this.#queueOutcome(step, stored);
-    }
-
-    if (stored || this.#actions.remainingBackoffMs(step.name) > 0) this.replay.markReplayed(step.name);
-    else this.replay.end();
-
-    if (!this.finalRun.tryHold(step, options, begin) && !stored) begin(step, options);
+  /** Fails the job, except that a broken handler must not keep it from undoing its steps. */
+  #refuse(message: string, outer?: StepAction): void {
+    if (this.host.grant.replay.undoing && !outer) this.passive?.onHandlerEnded(rules.misuse(message));
+    else this.#interrupt({ cause: rules.misuse(message) });
   }
 
-  #register({ name, type, childCount }: PendingStep, outer: StepAction | undefined): StoredStep | undefined {
+  #accept(step: PendingStep, request: StepRequest, outer: StepAction | undefined): void {
+    const { name, signal } = step;
     if (outer) {
       outer.calledStep = true;
       throw new Error(`it was called inside the step "${outer.name}"; move it out of that step`);
     }
-    checkName("name", name);
-    if (this.#names.has(name)) throw new Error("another step has this name; in a loop, put the index in the name");
-    const stored = this.history.findMatching(name, type, childCount);
-    this.#names.add(name);
+    checkCall(step, request.options);
+    if (this.replay.called.has(name)) throw new Error("another step has this name; in a loop, add the item's ID");
+
+    const stored = this.history.steps.get(name);
+    const difference = stored && rules.findDifference(step, stored);
+    if (difference) return this.#interrupt(rules.divergence([name], difference));
+
     // A step that follows a failure might compensate for concurrent failures too, so a retry must reopen none of them.
     if (this.failedSteps.size > 0) this.#undeliveredFailures.clear();
     this.failedSteps.clear();
-    return stored;
+
+    if (stored || this.replay.uncalled.has(name)) this.undos.onCalled(name, request.options.undo);
+    this.replay.markCalled(name);
+    this.#scheduler.add(step);
+    this.#receipts.onCalled(step);
+
+    const previous = signal === undefined ? undefined : this.#signalWaits.get(signal);
+    const rival = previous?.position === undefined ? previous : undefined;
+    if (signal !== undefined && stored?.status !== "abandoned") this.#signalWaits.set(signal, step);
+
+    if (step.type === "children" && step.childCount === 0) {
+      // Such a step is never stored, and only a fixed position keeps the winner of a race.
+      this.#scheduler.complete({ step, outcome: { value: [] }, order: -1 });
+    } else if (stored?.status === "abandoned") {
+      // The replay is behind until a race abandons the step again.
+      this.replay.required.add(name);
+      this.#recorder.reached.add(name);
+    } else if (stored?.hasOutcome) {
+      this.#queueOutcome(step, stored);
+    } else if (!this.passive) {
+      if (stored || this.#actions.remainingBackoffMs(name) > 0) this.replay.markReplayed(name);
+      const begin = (): void => this.#guard(step, undefined, () => this.#begin(step, request, rival));
+      // The call of another branch releases the step, which must keep its own asynchronous context.
+      this.#held.push(this.replay.isBehind ? AsyncResource.bind(begin) : begin);
+    }
+    this.#releaseHeldSteps();
+  }
+
+  #releaseHeldSteps(): void {
+    if (!this.replay.isBehind) for (const begin of this.#held.splice(0)) begin();
+  }
+
+  #begin(step: PendingStep, request: StepRequest, rival: PendingStep | undefined): void {
+    const stored = this.history.steps.get(step.name);
+    if (step.position !== undefined || stored?.hasOutcome) return;
+    if (!stored && this.#actions.remainingBackoffMs(step.name) === 0) this.replay.end();
+
+    if (this.#finalCause && !request.isMarker) {
+      const { error, reason } = this.#finalCause;
+      this.#failing.add(step.name);
+      return void this.#newWaits.push(encodeOutcome(step, { error, reason }));
+    }
+    if (stored?.isOpen) return;
+    if (!request.isMarker && RESERVED_NAME.test(step.name)) throw new Error("its name is reserved; rename the step");
+    if (step.type !== "run") rules.checkNewWait(rival, this.host.hasSubmitted());
+
+    const work = request.begin();
+    if (work instanceof StepAction) this.#actions.add(work);
+    else if ("json" in work) this.#newWaits.push(work);
+    else void this.#prepareChildren(step, work);
   }
 
   #queueOutcome(step: PendingStep, stored: StoredStep): void {
     const outcome = stored.decodeOutcome();
-    const isAbandoned = stored.status === "abandoned";
-    const notBefore = isAbandoned ? this.suspension.holdAbandonedStep(stored, this.#scheduler) : undefined;
-    if ("error" in outcome && !isAbandoned) this.#undeliveredFailures.add(step.name);
+    if ("error" in outcome) this.#undeliveredFailures.add(step.name);
     this.#recorder.reached.add(step.name);
-    if (this.finalRun.cause) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
-    this.#scheduler.complete({ step, outcome, order: stored.order, notBefore });
+    if (this.#finalCause) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
+    this.#scheduler.complete({ step, outcome, order: stored.order });
   }
 
-  #holdUntil(order: number): number | undefined {
+  #holdUntil({ order, outcome }: Delivery): number | undefined {
     this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
     if (!this.#loan.reclaim()) return Infinity;
-    if (!this.replay.hasUnreachedOutcomeBefore(order, this.#names)) return undefined;
+    // A failure could unwind the branches that have yet to reach their steps.
+    const isEarlyFailure = "error" in outcome && this.replay.isBehind && this.suspension.mightHaveWork;
+    if (!isEarlyFailure && !this.replay.hasUnreachedOutcomeBefore(order)) return undefined;
     return this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
   }
 
@@ -348,8 +378,9 @@ export class WorkflowRun {
     this.replay.markDelivered(name, delivery.order);
     this.host.emitted.onDelivered(delivery.order);
     this.#receipts.onDelivered(delivery);
-    this.finalRun.onDelivered(delivery);
-    this.finalRun.compensations.onDelivered(delivery, this.failedSteps);
+    // A wait can end in the usual way just before its failure is recorded.
+    const reason = "error" in delivery.outcome ? delivery.outcome.error.reason : undefined;
+    if (this.#failing.has(name) && reason === this.#finalCause?.reason) this.#finalCause = undefined;
     this.#isContended = false;
     if (this.#undeliveredFailures.delete(name)) this.failedSteps.add(name);
   }
@@ -368,7 +399,7 @@ export class WorkflowRun {
     this.failedSteps.delete(name);
     this.replay.markReplayed(name);
     const isEmpty = step.type === "children" && step.childCount === 0;
-    if (this.history.steps.get(name)?.status !== "abandoned" && !isEmpty) {
+    if (this.history.steps.get(name)?.status !== "abandoned" && !isEmpty && !this.passive) {
       this.#abandonments.push(encodeAbandonment(step, action?.elapsedMs));
     }
     action?.discard();
@@ -397,11 +428,9 @@ export class WorkflowRun {
     if (cause && !(cause.cause === "shutdown" && this.host.isStopping())) this.#interrupt({ cause });
   }
 
-  #failPermanently(name: string, error: unknown): void {
-    this.#interrupt({ cause: new PermanentError(`cannot complete step "${String(name)}": ${messageOf(error)}`) });
-  }
-
+  /** An undo run outlasts its handler, so the step then never settles. */
   #rejectAfterEnd(step: PendingStep): Promise<unknown> {
+    if (!this.#hasEnded) return step.promise;
     this.#callsAfterEnd += 1;
     if (this.#callsAfterEnd > MAX_CALLS_AFTER_END) {
       this.host.abandonHandler();
@@ -412,15 +441,13 @@ export class WorkflowRun {
     return step.promise;
   }
 
-  async #prepareChildren(step: PendingStep, requests: JobRequest[]): Promise<void> {
+  async #prepareChildren(step: PendingStep, encoding: Promise<EncodedStep>): Promise<void> {
     this.#childrenInPreparation += 1;
     try {
-      const specs = await this.host.encodeJobs(requests);
-      if (step.position === undefined) this.#newWaits.push(encodeChildren(step.name, specs));
+      const wait = await encoding;
+      if (step.position === undefined) this.#newWaits.push(wait);
     } catch (cause) {
-      if (!hasCode(cause, "invalid", "too_large")) this.#interrupt({ cause });
-      // An invalid payload can come from data, so the handler gets the chance to compensate.
-      else if (step.position === undefined) this.#newWaits.push(encodeFailure(step, failureOf(cause)));
+      this.#interrupt({ cause });
     }
     this.#childrenInPreparation -= 1;
     this.#scheduler.scheduleTurn();
@@ -430,7 +457,8 @@ export class WorkflowRun {
     try {
       const changed = this.#recorder.applyChanges(await this.#recorder.readChanges(page));
       // The handler may end before it receives an error, as with `Promise.all`. One retry must reopen all such steps.
-      for (const { name, type, status } of changed) {
+      const sent = new Set(this.#recorder.inFlight?.map(({ name }) => name));
+      for (const { name, type, status } of changed.filter(({ name }) => sent.has(name))) {
         const isWanted = this.#hasEnded || this.#scheduler.pending.has(name);
         if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
       }
@@ -457,14 +485,13 @@ export class WorkflowRun {
     for (const stored of changed) {
       this.#receipts.onChanged(stored);
       const step = this.#scheduler.pending.get(stored.name);
-      if (step && !stored.isOpen) this.#queueOutcome(step, stored);
+      if (step && stored.hasOutcome) this.#queueOutcome(step, stored);
     }
   }
 
   #advance(): void {
-    this.#enforceGracePeriod();
+    if (this.#actions.enforceGracePeriod(this.#scheduler)) this.#interruptIfAborted();
     this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
-    const isCatchingUp = !this.#hasEnded && this.finalRun.heldCount > 0 && this.#advanceHeldSteps();
     if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
     const hadUnstarted = this.#actions.hasUnstarted;
     if (hadUnstarted && this.#canBeginSteps) this.host.emitted.flush();
@@ -473,81 +500,54 @@ export class WorkflowRun {
     const unannounced = !lacksSlot && this.#canBeginSteps && !this.host.isStopping() ? this.#actions.start() : [];
     if (this.#recorder.inFlight) return;
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
-    if (this.#abandonments.length > 0 && (this.#scheduler.pending.size > 0 || this.#onDrained)) {
-      return this.#record(takeCall(this.#abandonments), []);
-    }
+    const canAbandon = !this.replay.isBehind && (this.#scheduler.pending.size > 0 || this.#onDrained);
+    if (this.#abandonments.length > 0 && canAbandon) return this.#record(takeCall(this.#abandonments), []);
     if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
     const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
-    if (!this.#hasEnded) this.#advanceWaits(isBusy || isCatchingUp);
-    else if (!isBusy) this.#onDrained?.();
+    if (this.#hasEnded && !isBusy) this.#onDrained?.();
+    else if (!this.#hasEnded && !this.passive) this.#advanceWaits(isBusy);
+    else if (this.passive && !isBusy) this.#advanceUndos(this.passive);
     if (this.#recorder.inFlight) return;
 
     // A step that ends before the next turn needs no timer for its announcement.
     if (hadUnstarted && !this.#actions.hasUnstarted) this.#scheduler.scheduleTurn();
-    else this.#announceSlowActions();
+    else if (monotonicNow() >= this.#actions.announcementDueAt) this.#record([], []);
+    else this.#scheduler.wakeUpAt(this.#actions.announcementDueAt);
   }
 
-  /** Returns whether the held steps need another turn, so that the run must not suspend. */
-  #advanceHeldSteps(): boolean {
-    const { finalRun } = this;
-    if (finalRun.isBehind) {
-      const isBusy = this.#actions.hasRunning || this.#actions.hasUnstarted || this.#outcomes.length > 0;
-      if (isBusy || this.#scheduler.hasDeliveries || this.#recorder.inFlight) return !this.host.isStopping();
-      const checkAt = this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
-      if (checkAt !== undefined) this.#scheduler.wakeUpAt(checkAt);
-      if (checkAt !== undefined) return true;
+  /** Waits for the end of the replay, and then starts one undo at a time. */
+  #advanceUndos(passive: PassiveReplay): void {
+    const { host, undos } = this;
+    const isFinished = undos.remaining?.length === 0 && !this.#actions.hasUnstarted;
+    if (!isFinished) this.#interruptIfAborted();
+    if (!isFinished && this.#mustYield) this.#suspend([], true);
+    if (this.#hasEnded || this.#actions.hasUnstarted) return;
 
-      for (const held of finalRun.takeAddedSteps()) this.#beginHeldStep(held, { compensation: true });
-      if (this.#scheduler.pending.size > finalRun.heldCount) return false;
-      if (!finalRun.canSkipRemovedSteps) this.#interrupt({ cause: finalRun.failure() });
+    if (!passive.isOver && !passive.tryEnd()) {
+      if (this.#scheduler.hasAwaitedStep) this.#loan.lendWhenDue();
+      return this.#scheduler.wakeUpAt(monotonicNow() + Math.max(WORK_POLL_MS, host.slots.pollPauseMs));
     }
-    if (!this.#hasEnded) finalRun.takeDelayedSteps().forEach((held) => this.#beginHeldStep(held, {}));
-    if (!this.#hasEnded) this.#newWaits.push(...finalRun.failHeldSteps());
-    this.#scheduler.wakeUpAt(finalRun.compensations.waitsUntil);
-    return finalRun.compensations.waitsUntil < Infinity && !this.host.isStopping();
-  }
+    const diverged = passive.findDivergence(host.grant.replay.undoing === true);
+    if (diverged) return this.#interrupt(diverged);
+    if (undos.undeclared.length > 0 && !host.isCheck) return this.#record([], []);
 
-  /** An added step leads to the compensation, so `marks` gives it the same retries and the same protection. */
-  #beginHeldStep({ step, options, begin }: HeldStep, marks: StepOptions): void {
-    if (marks.compensation) this.#receipts.compensations.add(step.name);
-    try {
-      if (!this.history.steps.has(step.name)) begin(step, { ...options, ...marks });
-    } catch (error) {
-      this.#failPermanently(step.name, error);
-    }
-  }
-
-  /** JavaScript cannot terminate a step, but a step that hangs must not delay the next attempt or the compensation. */
-  #enforceGracePeriod(): void {
-    if (!this.#actions.hasRunning) return;
-    if (monotonicNow() < this.#graceEndsAt) return this.#scheduler.wakeUpAt(this.#graceEndsAt);
-    this.#actions.discardStarted();
-    this.#interruptIfAborted();
-  }
-
-  #announceSlowActions(): void {
-    const dueAt = this.#actions.announcementDueAt;
-    if (monotonicNow() >= dueAt) this.#record([], []);
-    else this.#scheduler.wakeUpAt(dueAt);
+    const action = undos.takeNext();
+    if (!action) return this.#interrupt({ outcome: { type: "success" } });
+    this.#actions.add(action);
+    this.#scheduler.scheduleTurn();
   }
 
   #record(steps: EncodedStep[], unannounced: StepAction[]): void {
     const running = [...this.#actions.announced, ...unannounced];
-    this.#recorder.record(steps, running, this.#receipt(steps, running));
+    this.#recorder.record(steps, running, this.#receipt(), this.takeNewUndos());
   }
 
-  /** An idle run's suspension ignores a possible slower branch, because each such replay would otherwise repeat values. */
-  #receipt(steps: EncodedStep[], running: StepAction[], isIdle = false): WireReceipt {
+  #receipt(): WireReceipt {
+    if (this.passive) return {};
     // Work outside steps can still log a line for an outcome, and a replay must not silence that line.
     this.host.emitted.flush();
-    const mightEmitMore = this.suspension.mightHaveWork || (!isIdle && this.host.work.mightHaveSlowerBranch());
-    if (!mightEmitMore) this.#receipts.markReacted(this.host.emitted.count);
-
-    const compensating = running.some(({ options }) => options.compensation);
-    const withdrawn = this.#receipts.withdrawWaitsFor(steps);
-    const waits = steps.filter((step) => !step.hasOutcome).map((step) => step.name);
-    const compensations = waits.filter((name) => this.#receipts.compensations.has(name));
-    return Object.assign(this.#receipts.toReceipt(), { withdrawn, compensating, compensations });
+    if (!this.suspension.mightHaveWork) this.#receipts.markReacted(this.host.emitted.count);
+    return this.#receipts.toReceipt();
   }
 
   /** Opens and follows the waits, or suspends the run. */
@@ -555,14 +555,15 @@ export class WorkflowRun {
     // After a recall, a new wait is the boundary at which the cancellation arrives.
     const isHolding = this.#scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
     const hasStepForNextRun = this.#actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
-    if ((this.host.isStopping() || this.#loan.isOverdue) && !isBusy && hasStepForNextRun)
-      return this.#suspend([], true);
+    if (this.#mustYield && !isBusy && hasStepForNextRun) return this.#suspend([], true);
     const waits = isHolding ? [] : takeCall(this.#newWaits);
     const isAwaited = this.#scheduler.hasAwaitedStep;
     const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
     if (isBlocked) this.#interruptIfAborted();
     if (this.#hasEnded) return;
     const action = isBlocked ? this.#decideWhileBlocked(waits) : undefined;
+    if (action?.type === "diverge") return this.checkHistory("is waiting");
+    if (action?.type === "refuse") return this.#refuse(action.message);
     if (action?.type === "suspend") {
       if (action.warning) this.host.log(action.warning);
       return this.#suspend(waits, action.resume);
@@ -578,18 +579,16 @@ export class WorkflowRun {
 
   #decideWhileBlocked(newWaits: EncodedStep[]): BlockedAction {
     const isLongDelay = findLongDelays(newWaits, this.history, this.#actions);
-    return this.suspension.decide({
-      activeAt: this.#scheduler.activeAt,
-      isWorthLingering: !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongDelay),
-      hasUnreachedOutcome: this.replay.hasUnreachedOutcomeBefore(Infinity, this.#names),
-    });
+    const isWorthLingering = !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongDelay);
+    const { activeAt } = this.#scheduler;
+    return this.suspension.decide({ activeAt, isWorthLingering, isBehind: this.replay.isBehind });
   }
 
   #suspend(waits: EncodedStep[], resume: boolean): void {
     if (!resume) this.#receipts.markReacted(0);
     const backoff = this.#actions.delayedNames;
-    const progress = this.#receipt(waits, [], !resume);
-    const receipt = { ...progress, held: this.#receipts.heldWaits, backoff };
-    this.#interrupt({ outcome: { type: "suspension", ...this.#recorder.toCall(waits, receipt), resume } });
+    const receipt = { ...this.#receipt(), held: this.#receipts.heldWaits, backoff };
+    const call = this.#recorder.toCall(waits, receipt, this.takeNewUndos());
+    this.#interrupt({ outcome: { type: "suspension", ...call, resume } });
   }
 }

@@ -17,11 +17,17 @@ import { outsideHandler } from "../scope.js";
 /** Steps recorded in one callback share a request. The limit lets one batch commit while the next batch runs. */
 const TURNS_PER_CALLBACK = 64;
 
-/** A step that the handler has called. */
-export interface PendingStep {
+/** What a replay compares with a step's record. */
+export interface StepIdentity {
   readonly name: string;
   readonly type: StepType;
   readonly childCount: number;
+  readonly signal?: string | undefined;
+  readonly digest?: string | undefined;
+}
+
+/** A step that the handler has called. */
+export interface PendingStep extends StepIdentity {
   readonly promise: StepPromise<unknown>;
   readonly resolve: (value: unknown) => void;
   readonly reject: (error: unknown) => void;
@@ -38,13 +44,11 @@ export interface Delivery {
   step: PendingStep;
   outcome: StepOutcome;
   order: number;
-  /** Returns the time until which the outcome and all later ones wait for the handler to give up the step. */
-  notBefore?: (() => number) | undefined;
 }
 
 export interface SchedulerListener {
-  /** Returns when to ask again if the outcome with this order has to wait for an earlier one. */
-  holdUntil(order: number): number | undefined;
+  /** Returns when to ask again if this outcome has to wait. */
+  holdUntil(delivery: Delivery): number | undefined;
   onDelivered(delivery: Delivery): void;
   hasStepToStart(): boolean;
   /** Called when no outcome can be delivered. */
@@ -80,7 +84,7 @@ export class StepScheduler {
   }
 
   /** Returns a step that is not pending yet. */
-  create(name: string, type: StepType, childCount: number): PendingStep {
+  create({ name, type, childCount, signal, digest }: StepIdentity): PendingStep {
     let settlers!: Pick<PendingStep, "resolve" | "reject">;
     const promise = new StepPromise<unknown>(
       (resolve, reject) => (settlers = { resolve, reject }),
@@ -92,7 +96,7 @@ export class StepScheduler {
     );
 
     const { resolve, reject } = settlers;
-    const step: PendingStep = { name, type, childCount, promise, resolve, reject, isAwaited: false };
+    const step: PendingStep = { name, type, childCount, signal, digest, promise, resolve, reject, isAwaited: false };
     promise.step = step;
     return step;
   }
@@ -184,8 +188,7 @@ export class StepScheduler {
 
     const [next] = this.#deliveries;
     if (next) {
-      const notBefore = next.notBefore?.() ?? 0;
-      const heldUntil = notBefore > monotonicNow() ? notBefore : this.listener.holdUntil(next.order);
+      const heldUntil = this.listener.holdUntil(next);
       if (heldUntil === undefined) return this.#deliver(next);
       this.wakeUpAt(heldUntil);
     }

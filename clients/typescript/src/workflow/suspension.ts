@@ -1,22 +1,23 @@
 /**
  * Decides what a run does while its handler awaits a step that only the cluster can complete.
  *
- * If the handler might have work outside steps, the run waits for a bounded time, and then suspends with a warning.
- * Otherwise, it suspends soon. That can be a mistake, but JavaScript cancels no work, so the mistake shows when the
- * handler continues after the suspension. The job then resumes for a *patient* run, which assumes such work.
+ * The run outlasts the handler's known timers. If the handler might have other work outside steps, the run waits for a
+ * bounded time, and then suspends with a warning. Otherwise, it suspends soon. Either can be a mistake, but JavaScript
+ * cancels no work, so the mistake shows when the handler continues after the suspension. The job then resumes for a
+ * *patient* run, which waits long enough for that work.
  */
 
-import { monotonicNow, setImmediate } from "../timers.js";
+import { afterMicrotasks, monotonicNow } from "../timers.js";
 import type { StepActions } from "./actions.js";
 import type { EncodedStep } from "./encode.js";
-import type { StepHistory, StoredStep } from "./history.js";
+import type { StepHistory } from "./history.js";
 import type { WorkflowHost } from "./host.js";
-import type { PendingStep, StepScheduler } from "./scheduler.js";
+import type { PendingStep } from "./scheduler.js";
 
 /** A wait that ends within this time costs less than a suspension and a replay. */
 const LINGER_MS = 1_000;
 /** Nothing reports the end of pending work, unless the handler then calls a step. */
-const WORK_POLL_MS = 50;
+export const WORK_POLL_MS = 50;
 /** The time that a suspension gets to commit before the job's time limit. */
 const TIME_LIMIT_MARGIN_MS = 2_000;
 const UNKNOWN_WORK_LINE =
@@ -27,18 +28,21 @@ export interface BlockedRun {
   activeAt: number;
   /** Whether a wait could end soon, and no other job needs the slot. */
   isWorthLingering: boolean;
-  /** Whether the history has an outcome of a step that the handler has not called. */
-  hasUnreachedOutcome: boolean;
+  /** Whether the handler has yet to call a required step. */
+  isBehind: boolean;
 }
 
 export type BlockedAction =
-  { type: "work" | "linger"; until: number } | { type: "suspend"; resume: boolean; warning?: string };
+  | { type: "work" | "linger"; until: number }
+  | { type: "suspend"; resume: boolean; warning?: string }
+  | { type: "diverge" }
+  | { type: "refuse"; message: string };
 
 export class SuspensionRule {
   /** How long the run has already waited for a stored step, which a deploy may have removed. */
   #longestVainWaitMs = 0;
-  /** Set once the handler has reacted to a suspension that assumed it had no other work. */
-  #expectsSilence = false;
+  /** When the handler was last active. Set once it has reacted to a suspension, after which it should stay silent. */
+  #silentSince: number | undefined;
 
   constructor(private readonly host: WorkflowHost) {}
 
@@ -46,23 +50,28 @@ export class SuspensionRule {
     return this.#workTimeoutMs() !== undefined;
   }
 
-  decide({ activeAt, isWorthLingering, hasUnreachedOutcome }: BlockedRun): BlockedAction {
+  decide({ activeAt, isWorthLingering, isBehind }: BlockedRun): BlockedAction {
     const { grant, work } = this.host;
     const now = monotonicNow();
     // A worker that exits would not see the handler continue.
     if (this.host.isStopping()) return { type: "suspend", resume: true };
 
+    // Each check counts the resources of all lenders, so many of them take turns.
+    const nextCheckAt = now + Math.max(WORK_POLL_MS, this.host.slots.pollPauseMs);
+    if (work.hasTimer) {
+      const dueAt = this.#beforeTimeLimit(Infinity);
+      if (now < dueAt) return { type: "work", until: Math.min(dueAt, nextCheckAt) };
+      return { type: "refuse", message: "cannot suspend the job: its handler has a timer; clear it, or use job.sleep" };
+    }
+    if (isBehind) return this.mightCatchUp(activeAt) ? { type: "work", until: nextCheckAt } : { type: "diverge" };
+
     const timeoutMs = this.#workTimeoutMs();
     if (timeoutMs !== undefined) {
       const dueAt = this.#beforeTimeLimit(activeAt + timeoutMs);
-      // Each check counts the resources of all lenders, so many of them take turns.
-      const nextCheckAt = now + Math.max(WORK_POLL_MS, this.host.slots.pollPauseMs);
       if (now < dueAt) return { type: "work", until: Math.min(dueAt, nextCheckAt) };
+      this.#expectSilence(activeAt);
       return { type: "suspend", resume: false, warning: UNKNOWN_WORK_LINE };
     }
-
-    const checkAt = hasUnreachedOutcome ? this.awaitStoredStepUntil(activeAt) : undefined;
-    if (checkAt !== undefined) return { type: "work", until: checkAt };
 
     const lingerMs = Math.min(LINGER_MS, (grant.op.timeout_ms ?? Infinity) / 2);
     const until = this.#beforeTimeLimit(activeAt + lingerMs);
@@ -70,51 +79,56 @@ export class SuspensionRule {
 
     // The job has steps from now on, so its next run is watched from the start.
     if (!work.isWatchedFromStart) return { type: "suspend", resume: true };
-    setImmediate(() => (this.#expectsSilence = true));
+    this.#expectSilence(activeAt);
     return { type: "suspend", resume: false };
   }
 
-  /** Returns the time of the next check if work outside steps could still lead the handler to a stored step. */
+  /** Whether work outside steps could still lead a blocked handler to the rest of its history. */
+  mightCatchUp(activeAt: number): boolean {
+    if (monotonicNow() < this.#endOfWait(activeAt, this.#catchUpTimeoutMs())) return true;
+    this.#expectSilence(activeAt);
+    return false;
+  }
+
+  /** Returns the time of the next check if such work could lead to a step that the run can also do without. */
   awaitStoredStepUntil(activeAt: number): number | undefined {
-    const timeoutMs = this.#workTimeoutMs() ?? Math.min(LINGER_MS, this.host.pendingWorkTimeoutMs);
+    const timeoutMs = this.#catchUpTimeoutMs();
     if (timeoutMs <= this.#longestVainWaitMs) return undefined;
 
-    // The rest of the handler still has to run, so it keeps half of the remaining time.
     const now = monotonicNow();
-    if (now < activeAt + Math.min(timeoutMs, (this.host.timesOutAt() - activeAt) / 2)) return now + WORK_POLL_MS;
+    if (now < this.#endOfWait(activeAt, timeoutMs)) return now + WORK_POLL_MS;
     this.#longestVainWaitMs = timeoutMs;
     return undefined;
   }
 
-  /**
-   * Returns a function that tells until when the handler can still give up a step that an earlier run has abandoned.
-   *
-   * Work outside steps can take as long as it did in that run. But a wait's duration includes the job's suspensions, so
-   * it does not count for a handler that only awaits steps.
-   */
-  holdAbandonedStep(stored: StoredStep, scheduler: StepScheduler): () => number {
-    const earliest = monotonicNow() + this.host.pendingWorkTimeoutMs;
-    const latest = earliest + stored.durationMs;
-    if (stored.type === "run") return () => latest;
-
-    return () => {
-      const now = monotonicNow();
-      if (now < earliest || (scheduler.hasAwaitedStep && !this.mightHaveWork)) return earliest;
-      return Math.min(latest, now + WORK_POLL_MS);
-    };
+  /** Called when the handler calls a step, submits a job or returns after the end of its run. */
+  onLateProgress(): void {
+    if (this.#silentSince === undefined) return;
+    this.host.resumePatiently(Math.max(this.host.pendingWorkTimeoutMs, 2 * (monotonicNow() - this.#silentSince)));
+    this.#silentSince = undefined;
   }
 
-  /** Called when the handler calls a step or returns after the end of its run. */
-  onLateProgress(): void {
-    if (!this.#expectsSilence) return;
-    this.#expectsSilence = false;
-    this.host.resumePatiently();
+  /**
+   * The handler unwinds in microtasks, and the very next callback of the event loop can already end its other work.
+   * A patient run is not repeated, because slow cleanup looks like such work every time.
+   */
+  #expectSilence(activeAt: number): void {
+    if (this.host.patienceMs === undefined) afterMicrotasks(() => (this.#silentSince = activeAt));
   }
 
   /** Returns how long to wait for work outside steps, unless there is no sign of such work. */
   #workTimeoutMs(): number | undefined {
-    const { work, isPatient, pendingWorkTimeoutMs } = this.host;
-    return isPatient || work.mightBePending() ? pendingWorkTimeoutMs : undefined;
+    const { work, patienceMs, pendingWorkTimeoutMs } = this.host;
+    return patienceMs ?? (work.mightBePending() ? pendingWorkTimeoutMs : undefined);
+  }
+
+  #catchUpTimeoutMs(): number {
+    return this.#workTimeoutMs() ?? Math.min(LINGER_MS, this.host.pendingWorkTimeoutMs);
+  }
+
+  /** The rest of the handler still has to run, so it keeps half of the remaining time. */
+  #endOfWait(activeAt: number, timeoutMs: number): number {
+    return activeAt + Math.min(timeoutMs, (this.host.timesOutAt() - activeAt) / 2);
   }
 
   /** Waiting must not be what makes the job exceed its time limit. */

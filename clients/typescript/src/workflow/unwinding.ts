@@ -9,7 +9,7 @@
 import { runInThisContext } from "node:vm";
 import { currentOwner } from "../scope.js";
 import { monotonicNow } from "../timers.js";
-import { isCausedByRunEnd } from "./errors.js";
+import { isCausedBy, RunEndedError } from "./errors.js";
 
 /** For this long after the end of its run, a branch can also throw an error that does not name its cause. */
 const UNWIND_MS = 5_000;
@@ -25,6 +25,9 @@ let wasProbed = false;
 /** The asynchronous context of one call of a handler. */
 export class HandlerScope {
   unwindsUntil = 0;
+
+  /** `onSubmission` precedes each submission and signal of the handler's own code, and throws to refuse it. */
+  constructor(readonly onSubmission: () => void) {}
 
   /** Must precede the rejection of the handler's steps. */
   expectRejections(): void {
@@ -68,5 +71,5 @@ function shouldIgnore(event: string | symbol, [subject, detail]: unknown[]): boo
 /** Node.js reports a rejection in the asynchronous context of its promise. */
 function isExpected(reason: unknown): boolean {
   const owner = currentOwner();
-  return isCausedByRunEnd(reason) || (owner instanceof HandlerScope && monotonicNow() < owner.unwindsUntil);
+  return isCausedBy(RunEndedError, reason) || (owner instanceof HandlerScope && monotonicNow() < owner.unwindsUntil);
 }

@@ -25,6 +25,10 @@ raftq.worker().handle(defineJob("flow"), async (_, job) => {
   // @ts-expect-error The child returns a number.
   (await job.child("single", square.with({ n: 2 }))) satisfies string;
   const squares = await job.all("squares", requests);
+  (await job.step("book", async () => ({ id: 1 }), { undo: (booking) => booking?.id.toFixed() })).id satisfies number;
+  // @ts-expect-error A step that has failed has no result.
+  await job.child("undone", square.with({ n: 2 }), { undo: (result) => result.toFixed() });
+  await job.all("all undone", requests, { undo: (results) => results satisfies number[] | undefined });
   const approved = await job.waitFor<boolean>("approval");
   const first = await job.race({ squared: job.child("fast", square.with({ n: 2 })), late: job.sleep("limit", 1_000) });
   if (first.winner === "squared") first.value satisfies number;
