@@ -151,7 +151,9 @@ export class InlineTransport implements Transport {
     return ids.flatMap((id): object[] => {
       const job = this.#jobs[id - 1];
       if (!job) return [{ id, missing: true }];
-      return job.finish ? [toWireJob(job)] : [];
+      if (!job.finish) return [];
+      const { result = null, error = null, summary = null } = job.finish;
+      return [{ ...toWireJob(job), outcome: { result, error, summary } }];
     });
   }
 
