@@ -262,6 +262,14 @@ export type ChildSummary = {
   suspended: Suspension | null;
 };
 
+export type ChunkUploadRequest = {
+  chunks: UploadedChunk[];
+};
+
+export type ChunkUploadResponse = {
+  next: (number | null)[];
+};
+
 export type Claim = {
   any_state?: boolean;
   free?: Free;
@@ -862,6 +870,7 @@ export type Job = {
   on_failure?: OnFailure;
   on_failure_run?: string | null;
   ops?: JobOp[];
+  outcome?: JobOutcome;
   params?: unknown;
   parent?: number | null;
   peak_ram_mb?: number | null;
@@ -952,6 +961,12 @@ export type JobOp = {
   status: Status;
   timeout_s?: number;
   worker?: string;
+};
+
+export type JobOutcome = {
+  summary: string | null;
+  error: string | null;
+  result: unknown;
 };
 
 export type JobResult = {
@@ -2104,6 +2119,14 @@ export type UniqueSignal = {
   key?: string;
   unique: Name;
   value?: unknown;
+};
+
+export type UploadedChunk = {
+  data: Body;
+  from: number;
+  job: number;
+  lease: number;
+  stderr: boolean;
 };
 
 export type Verb = {

@@ -50,6 +50,7 @@ export const FILTER_FIELDS = [
   "on_failure",
   "on_failure_run",
   "ops",
+  "outcome",
   "params",
   "parent",
   "peak_ram_mb",
