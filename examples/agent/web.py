@@ -18,10 +18,10 @@ from agent import QUEUE, client, conversation
 
 class Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
-        """Delivers a message. The first message of a chat also starts its job, and so does the first after a failure."""
+        """Delivers a message. The first message of a chat also starts its job, and the first after a failure retries it."""
         message = json.loads(self.rfile.read(int(self.headers["content-length"])))
         spec = conversation.spec()
-        spec["on_conflict"] = "add_if_failed"
+        spec["on_conflict"] = "retry_failed"
         job = client.send_signal(f"{QUEUE}-{message['chat']}", "message", str(message["text"]), submit=spec)
         self.start_response("application/json")
         self.wfile.write(json.dumps({"job": job.id, "created": not job.existed}).encode())
