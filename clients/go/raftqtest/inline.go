@@ -268,7 +268,8 @@ func (j *inlineJob) record() object {
 	return object{
 		"id": j.id, "kind": j.Kind, "queue": j.Queue, "name": j.Name, "meta": j.Meta, "status": j.status, "state": state,
 		"attempts": j.attempts, "progress": j.progress, "fail_reason": j.finish.FailReason,
-		"ops": []object{{"status": j.status, "args": j.Args, "result": j.finish.Result, "history": history}},
+		"ops":     []object{{"status": j.status, "args": j.Args, "result": j.finish.Result, "history": history}},
+		"outcome": object{"result": j.finish.Result, "error": j.finish.Error, "summary": j.finish.Summary},
 	}
 }
 
