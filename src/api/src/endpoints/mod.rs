@@ -13,6 +13,7 @@
 //! Only raftq's own crates may use this module. The compatibility promise does not cover it.
 
 mod bodies;
+mod cluster_table;
 mod join_bodies;
 mod plan_bodies;
 mod preview_bodies;
@@ -20,13 +21,18 @@ mod queries;
 mod select_bodies;
 mod table;
 
-use std::fmt::Display;
+use std::{fmt::Display, sync::LazyLock};
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use raftq_types::access::permissions::AccessAction;
 use serde::Serialize;
 
-pub use self::{bodies::*, join_bodies::*, plan_bodies::*, preview_bodies::*, queries::*, select_bodies::*, table::*};
+pub use self::{
+    bodies::*, cluster_table::*, join_bodies::*, plan_bodies::*, preview_bodies::*, queries::*, select_bodies::*,
+    table::*,
+};
+#[cfg(test)]
+use crate::openapi::operation::{Components, Operation};
 
 /// The OpenAPI specification of all operations.
 pub const OPENAPI: &str = include_str!("../../openapi.json");
@@ -107,7 +113,21 @@ fn fill_path(pattern: &str, value: &dyn Display) -> String {
     format!("{start}{}{end}", utf8_percent_encode(&value.to_string(), ESCAPED_IN_PATH))
 }
 
-/// Defines a type for each operation, and the list [`ROUTES`]. The entries are grouped by the prefix of
+/// The routes of all operations.
+pub static ROUTES: LazyLock<Vec<Route>> = LazyLock::new(|| [table::OWN_ROUTES, cluster_table::OWN_ROUTES].concat());
+
+#[cfg(test)]
+pub(crate) fn response_decoders() -> Vec<crate::tests::responses::Decoder> {
+    table::own_response_decoders().into_iter().chain(cluster_table::own_response_decoders()).collect()
+}
+
+/// Describes all operations for `openapi.json`.
+#[cfg(test)]
+pub(crate) fn operations(components: &mut Components) -> Vec<Operation> {
+    table::own_operations(components).into_iter().chain(cluster_table::own_operations(components)).collect()
+}
+
+/// Defines a type for each operation, and its entry in [`ROUTES`]. The entries are grouped by the prefix of
 /// their paths, and then by their OpenAPI tag:
 ///
 /// ```text
@@ -152,17 +172,15 @@ macro_rules! endpoints {
             }
         )*)*)*
 
-        /// The routes of all operations.
-        pub const ROUTES: &[super::Route] = &[$($($(<$name as super::Endpoint>::ROUTE,)*)*)*];
+        pub(super) const OWN_ROUTES: &[super::Route] = &[$($($(<$name as super::Endpoint>::ROUTE,)*)*)*];
 
         #[cfg(test)]
-        pub(crate) fn response_decoders() -> Vec<$crate::tests::responses::Decoder> {
+        pub(super) fn own_response_decoders() -> Vec<$crate::tests::responses::Decoder> {
             vec![$($($($crate::tests::responses::Decoder::of::<$name>(),)*)*)*]
         }
 
-        /// Describes all operations for `openapi.json`.
         #[cfg(test)]
-        pub(crate) fn operations(components: &mut Components) -> Vec<Operation> {
+        pub(super) fn own_operations(components: &mut Components) -> Vec<Operation> {
             vec![$($($(
                 Operation::new::<$name>(components, $tag, stringify!($name), concat!($($doc, "\n"),+))
                     .requires_body(endpoints!(@is_present $($body)?))

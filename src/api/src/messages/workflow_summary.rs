@@ -12,6 +12,8 @@ use super::{
     job_status::{JobStatus, MaybeKnown},
     steps::{DivergenceView, FinalRunView, UndoStatus},
 };
+#[cfg(test)]
+use crate::openapi::schema;
 
 /// The most relevant steps of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -35,11 +37,11 @@ pub struct WorkflowSummary {
     pub diverged: Option<DivergenceView>,
     /// The number of steps that a cancellation would undo, or that remain to be undone.
     #[serde(default)]
-    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub pending_undos: u32,
     /// Whether the job is undoing its steps, or has failed to do so.
     #[serde(default)]
-    #[cfg_attr(test, schemars(transform = crate::openapi::schema::optional))]
+    #[cfg_attr(test, schemars(transform = schema::optional))]
     pub undoing: bool,
     /// The first step that the job has undone. A retry must start from that step or an earlier one.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -110,7 +110,7 @@ async fn each_route_admits_only_usable_token_states() {
     let cluster = SecuredCluster::start(1).await;
 
     for (state, secret, access) in tokens(&cluster).await {
-        for route in ROUTES {
+        for route in &*ROUTES {
             let method: Method = route.method.as_str().parse().unwrap();
             // Malformed JSON stops an admitted request, so nothing changes.
             let body = if method == Method::GET { "" } else { "{" };
