@@ -186,6 +186,7 @@ fn explain_waiting_workflow_lists_unread_signals_and_open_waits() {
     suspend_workflow(&session, &claim_with_outcomes(&session), &approval);
     piped(&cluster, "signal 1 aproval");
     assert_view(&cluster, "why 1", &["unread signals: aproval (1)"]);
+    piped(&cluster, "hold 1");
 
     let order = start_order(&session);
     session.lease_ok(order.item("record", json!({"steps": approval, "receipt": {}})));

@@ -82,6 +82,8 @@ fn signal_with_key_is_delivered_once_and_rejects_plain_text() {
 
     assert_eq!(piped(&cluster, "signal 1 approval '[12345678901234567890123]' --key k"), "1\twaiting\n");
     assert_eq!(piped(&cluster, "signal 1 approval --text no --key k"), "1\twaiting (unchanged)\n");
+    // The misspelled signal has woken the job, whose wait ends only after that replay.
+    session.lease_ok(claim_with_outcomes(&session).item("suspend", json!({"resume": true})));
     assert_contains(&session.get("/v1/jobs/1/steps").text, &[r#""result":[12345678901234567890123]"#]);
 
     assert_view(&cluster, "why 1", &["only a worker whose client supports workflows"]);

@@ -1,11 +1,12 @@
 //! `raftq signal`: sends a signal to a workflow.
 
 use raftq_api::{
-    Field, JobAnswer, JobId, JobState, MaybeKnown, SignalRequest, UniqueSignalRequest, UniqueSignalResponse, WaitCause,
-    endpoints::{SendSignal, SignalByKey},
+    Field, JobAnswer, JobId, JobState, MaybeKnown, SignalRequest, StepStatus, UniqueSignalRequest,
+    UniqueSignalResponse,
+    endpoints::{SendSignal, SignalByKey, SummarizeSteps},
     spec::exec_args::format_command_line,
 };
-use raftq_types::job::{Status, is_command};
+use raftq_types::job::is_command;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::{
@@ -103,7 +104,6 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
 
     // If the job has a successor, that job receives the signal.
     let id = response.job.id.0;
-    let status = response.job.status.0;
     if context.output.is_json() {
         context.output.json(&response.raw)?;
     } else if context.output.is_terminal() {
@@ -122,7 +122,7 @@ async fn send_by_id(context: &CliContext, id: u64, request: SignalRequest) -> Cl
 
     warn_if_stopped(context, id, response.state.as_ref());
     if response.changed {
-        warn_if_unexpected(context, id, status).await;
+        warn_if_unexpected(context, id, name).await;
     }
     Ok(ExitKind::Ok)
 }
@@ -178,17 +178,15 @@ fn parse_value(value: &str) -> Result<Box<RawValue>, String> {
     })
 }
 
-/// Warns if the signal is probably a mistake, because the job stores any signal. `status` is the job's status after the
-/// signal. Ignores read errors, because the signal has been sent.
-async fn warn_if_unexpected(context: &CliContext, id: u64, status: Status) {
-    let Ok(job) = context.read_job(id, &[Field::WaitReasons]).await else { return };
-    let awaited = job.wait_reasons.iter().filter_map(|reason| match &reason.cause {
-        WaitCause::Signal { signal, .. } => Some(signal.as_str()),
-        _ => None,
-    });
-    let awaited = awaited.collect::<Vec<_>>().join(" or ");
-    if status == Status::Blocked && !awaited.is_empty() {
-        // A signal that ends a wait also resumes the job.
+/// Warns if the signal is probably a mistake, because the job stores any signal. Ignores read errors, because the signal
+/// has been sent.
+async fn warn_if_unexpected(context: &CliContext, id: u64, name: &str) {
+    let Ok(workflow) = context.request(SummarizeSteps(JobId(id))).send().await else { return };
+    let is_known = workflow.steps.iter().any(|step| step.signal.as_deref() == Some(name));
+
+    let open = workflow.steps.iter().filter(|step| step.status == StepStatus::Waiting);
+    let awaited = open.filter_map(|step| step.signal.as_deref()).collect::<Vec<_>>().join(" or ");
+    if !is_known && !awaited.is_empty() {
         context.output.note(&format!("job {id} is waiting for signal {awaited}, and stores this signal for later"));
     }
 }

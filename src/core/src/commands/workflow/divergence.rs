@@ -6,7 +6,7 @@
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     ids::JobId,
-    job::LeaseEnd,
+    job::{LeaseEnd, Suspension},
     refusal::{Refusal, StateCause},
     workflow::{Divergence, StepType},
 };
@@ -91,7 +91,7 @@ fn accept_now(context: &mut ApplyContext, target: AuthorizedJob) {
             state.backoffs.clear();
         }
 
-        job.wait.suspension = None;
+        job.wait.suspension.take_if(|suspension| *suspension == Suspension::Failed);
         job.wait.set_not_before(None);
     });
 }

@@ -54,7 +54,12 @@ pub fn count_signal(context: &mut ApplyContext, target: AuthorizedJob, signal: &
     // Otherwise, signals that no code awaits would keep an entity from ever reaching its next continuation.
     let is_awaited =
         context.state.rules().successors_keep_work && context.state.waits.listener(target.id(), &signal.name).is_some();
-    if workflow.signals >= limits::STEPS_MAX && !is_awaited {
+    // A signal that is held back will end the wait, so that wait has no room for another.
+    let is_taken = || {
+        let is_held = context.state.live[&target.id()].holds_signals();
+        is_held && storage::oldest(context, target.id(), &signal.name).is_some()
+    };
+    if workflow.signals >= limits::STEPS_MAX && (!is_awaited || is_taken()) {
         return Err(StateCause::TooManySignals { max: limits::STEPS_MAX.into() }.into());
     }
     if !workflow.has_room_for(signal.bytes()) {

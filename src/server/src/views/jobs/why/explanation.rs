@@ -162,9 +162,10 @@ fn describe_waits_during_backoff(rows: &dyn RowReader, job: &Job) -> Option<Stri
     (!waits.is_empty()).then(|| format!("the job resumes sooner if one of its waits ends: {}", waits.join(", ")))
 }
 
-/// Lists the unread signals of a job that waits for a signal, so that the user can spot a misspelled name.
+/// Lists the unread signals of a job that waits for a signal or was woken by one, so that the user can spot a misspelled name.
 fn describe_unread_signals(rows: &dyn RowReader, parts: &JobParts) -> Option<String> {
-    if !parts.wait_reasons.iter().any(|reason| matches!(reason.cause, WaitCause::Signal { .. })) {
+    let awaits_signal = parts.wait_reasons.iter().any(|reason| matches!(reason.cause, WaitCause::Signal { .. }));
+    if !awaits_signal && !parts.job.holds_signals() {
         return None;
     }
 
