@@ -44,8 +44,13 @@ declare global {
   type WorkerList = Schema.WorkerList;
   type Resources = Schema.Free;
   type StatsHistory = Schema.History;
-  type Workflow = Schema.WorkflowSummary;
-  type Step = Schema.StepSummary;
+  type Workflow = Schema.WorkflowSummary & {
+    diverged?: { steps: string[]; message: string } | null;
+    pending_undos?: number;
+    undoing?: boolean;
+    first_undone?: string | null;
+  };
+  type Step = Schema.StepSummary & { undo?: string | null };
   type RunningStep = Schema.RunningStepSummary;
   type StepPage = Schema.StepPage;
   type StepChild = Schema.ChildSummary;
@@ -64,6 +69,7 @@ declare global {
   };
   type BulkResponse = Omit<Schema.BulkAnswer, "results"> & {
     ids?: number[];
+    rejected_ids?: number[];
     first_rejection?: string | null;
     results?: { id: number; changed?: boolean; error?: Schema.ErrorBody }[];
   };

@@ -7,7 +7,7 @@ from cluster import Node
 
 def claim(node: Node, queue: str, **options: Any) -> dict[str, int]:
     """Claims a job, and returns the fields that identify its lease."""
-    request = {"worker": {"id": "tester"}, "queues": [queue], "start": True, "step_outcomes": True, **options}
+    request = {"worker": {"id": "tester"}, "queues": [queue], "start": True, "step_outcomes": True, "undo": True, **options}
     grant = node.request("POST", "claim", request)["jobs"][0]
     return {"job": grant["job"]["id"], "lease": grant["lease"]}
 

@@ -16,6 +16,14 @@ def record(*words: str) -> None:
         ledger.write(" ".join(words) + "\n")
 
 
+def charge(customer: str, payment: str) -> None:
+    record(customer, "charge", payment)
+
+
+def refund(customer: str, payment: str) -> None:
+    record(customer, "refund", payment)
+
+
 @client.task(queue="shop", retries=0)
 def pack(customer: str, payment: str) -> None:
     if OUTAGE.exists():
@@ -27,12 +35,8 @@ def pack(customer: str, payment: str) -> None:
 def order(customer: str) -> str:
     task = raftq.current_task()
     payment = task.step("payment", lambda: uuid.uuid4().hex)
-    try:
-        task.step("charge", record, customer, "charge", payment)
-        task.all("pack", [pack.with_args(customer, payment)])
-    except raftq.StepFailed:
-        task.using(compensation=True).step("compensate", record, customer, "refund", payment)
-        raise
+    task.step("charge", charge, customer, payment, undo=refund)
+    task.all("pack", [pack.with_args(customer, payment)])
     return f"shipped to {customer}"
 
 

@@ -45,19 +45,19 @@ def test_restart_refunded_orders_ships_only_paid_parcels(page: Page, node: Node,
     page.open()
     page.see_all(".failure .amount", ["3"])
     page.click(".failure button", "Retry")
-    page.see("dialog .callout", "3 jobs", "only replays the stored failure of step pack")
+    page.see("dialog .callout", "3 jobs", "after steps were undone")
     page.click("dialog button", "Retry from a step…")
     page.confirm("Discard and retry")
     page.see("dialog [role=alert]", "Choose a step")
 
     page.choose("First step to run again", "payment")
-    page.see_all("dialog .affected .truncate", ["payment", "charge", "pack", "compensate"])
+    page.see_all("dialog .affected .truncate", ["payment", "charge", "pack", "undo(charge)"])
     page.audit()
     page.confirm("Discard and retry")
     page.see(".attention", "All clear")
     page.open(f"jobs/{orders[0]}")
     page.see("[data-key=result]", "shipped to ann")
-    page.see(".step", "discarded", "compensate")
+    page.see(".step", "discarded", "undo(charge)")
 
     node.wait_for("success", *orders)
     ledger = [line.split() for line in (shop / "ledger").read_text().splitlines()]

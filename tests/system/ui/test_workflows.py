@@ -76,7 +76,7 @@ def test_recover_workflow_shows_running_step_final_run_and_stored_failure(page: 
     page.see_none(".panel .callout button")
 
     page.click(".panel .actions button", "Cancel")
-    page.see("dialog", "These workflows have failed, so a cancellation runs no compensation")
+    page.see("dialog", "They run their pending undos")
     page.click("dialog button", "Back")
 
     page.click(".steps > li:nth-child(3) button", "Retry from here")
@@ -165,3 +165,45 @@ def test_restart_mixed_failures_changes_only_the_workflows_that_need_it(page: Pa
     page.confirm("Discard and retry")
     page.see("#notice", f"Job {refunded} queued for retry from step charge")
     assert node.field("state", refunded, free, still_paid, other_kind) == ["waiting", "failed", "failed", "failed"]
+
+
+def test_cancel_workflow_shows_its_undos_until_they_are_discarded(page: Page, node: Node) -> None:
+    job = node.submit(kind="order", queue="orders", retries=0)
+    lease = claim(node, "orders")
+    call(node, lease, "record", undos=["reserve", "charge"])
+    page.open(f"jobs/{job}")
+    page.see(".step", "started", "charge", "undo pending")
+
+    recorded = call(node, lease, "record", steps=[{"name": name, "type": "run"} for name in ("reserve", "charge")])
+    call(node, lease, "suspend", since=recorded["steps"]["version"], steps=[{"name": "approval", "type": "signal"}])
+    page.see(".step", "waiting", "approval")
+    page.see(".workflow", "2 pending undos")
+
+    page.click(".panel .actions button", "Cancel")
+    page.confirm(f"Cancel job {job}")
+    page.see(".workflow", "is undoing its steps")
+    lease = claim(node, "orders", wait_ms=30_000)
+    call(node, lease, "record", steps=[{"name": "undo(charge)", "type": "run"}])
+    page.see(".workflow", "is undoing its steps", "1 pending undo")
+    page.see(".step", "charge", "undone")
+
+    call(node, lease, "finish", outcome="failure", fail_reason="error", retryable=False)
+    page.see(".workflow .callout", "An undo has failed")
+    page.click(".callout button", "Discard the undos")
+    page.confirm("Discard the undos")
+    node.wait_for("canceled", job)
+
+
+def test_open_diverged_workflow_names_the_steps_and_accepts_the_code(page: Page, node: Node) -> None:
+    job = node.submit(kind="order", queue="orders")
+    lease = claim(node, "orders")
+    call(node, lease, "record", steps=[{"name": "charge", "type": "run"}])
+    call(node, lease, "suspend", diverged={"steps": ["charge"], "message": "the code no longer calls a stored step"})
+
+    page.open(f"jobs/{job}")
+    page.see("[data-key=divergence]", "Steps: charge", "the code no longer calls a stored step")
+    page.audit()
+
+    page.click(".callout button", "Accept the new code")
+    page.confirm("Accept the new code")
+    page.see_none("[data-key=divergence]")

@@ -38,7 +38,7 @@ pub struct BulkRequest {
     /// Only counts the jobs.
     #[serde(default)]
     pub dry_run: bool,
-    /// Makes a dry run also return `ids` and `first_rejection`.
+    /// Makes a dry run also return `ids`, `rejected_ids` and `first_rejection`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub list_ids: bool,
 }
@@ -259,6 +259,9 @@ pub struct BulkAnswer {
     /// For a dry run with `list_ids`: the selected jobs for which the action would not be rejected. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ids: Vec<JobId>,
+    /// For a dry run with `list_ids`: the other selected jobs. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rejected_ids: Vec<JobId>,
     /// For a dry run with `list_ids`: the message of the first rejection. Omitted if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_rejection: Option<String>,

@@ -2,7 +2,7 @@
 
 import { ask } from "../shared/api.js";
 import { button, joined } from "../shared/controls.js";
-import { coming, count, digits, duration, form, h, refreshSoon } from "../shared/dom.js";
+import { coming, count, digits, duration, form, h, refreshSoon, sentence } from "../shared/dom.js";
 import { changeButton } from "../jobs/job-actions.js";
 import { isFinished, stateBadge } from "../shared/job-state.js";
 import { failureCause } from "../shared/job-text.js";
@@ -10,7 +10,7 @@ import { jsonBlock, parseTypedJson } from "../shared/json-view.js";
 import { done } from "../shared/notice.js";
 import { render } from "../shared/render.js";
 import { href, jobHref } from "../shared/routes.js";
-import { fetchAllSteps, STEP_STATUSES } from "./step-queries.js";
+import { fetchAllSteps, isUndo, isUndoing, isUndone, STEP_STATUSES } from "./step-queries.js";
 import { StepTimeline, timestamp } from "./step-timeline.js";
 import { restartFrom } from "./workflow-restart.js";
 
@@ -19,6 +19,9 @@ const RUNNING_STATES = { running: "running", retrying: "retrying", interrupted: 
 
 /** @type {ApiStatus[]} The statuses in which a job can be retried from a step. */
 const RESTARTABLE_STATUSES = ["buried", "delayed", "error", "canceled"];
+
+/** @type {Record<string, string>} */
+const UNDO_LABELS = { pending: "undo pending", done: "undone" };
 
 /** The counts of a step's children, in the order in which the server lists the children. */
 const CHILD_STATES = /** @type {const} */ (["failed", "on_hold", "canceled", "running", "waiting", "succeeded"]);
@@ -35,7 +38,9 @@ export function stepsSection(job, workflow, title) {
     "section.workflow",
     { "data-key": title },
     h("h3", {}, title),
+    divergenceCallout(job, workflow),
     recoveryCallout(job, workflow),
+    pendingUndos(workflow),
     signals.length > 0 && unreadSignals(job, signals),
     omitted > 0 && h("p.dim", {}, `${count(omitted, "earlier step")} not shown`),
     timeline.axis(),
@@ -60,23 +65,59 @@ function unreadSignals(job, signals) {
 }
 
 /**
- * Explains a final run, a compensation, or a failure that a plain retry would only replay.
+ * Explains why the workflow's code no longer matches its stored steps.
  * @param {Job} job
  * @param {Workflow} workflow
  */
-function recoveryCallout(job, { final_run: finalRun, compensating, stored_failure: failedStep }) {
+function divergenceCallout(job, { diverged }) {
+  if (!diverged) return null;
+
+  const label = "Accept the new code";
+  const about = h("p", {}, "The job runs now, and no longer has to call its stored steps. A renamed step runs again.");
+  const send = () => ask(`/v1/jobs/${job.id}/retry`, "POST", { accept_code: true });
+  const run = () => form(`${label} for job ${job.id}?`, label, [], send, { destroys: true, about }).then(refreshSoon);
+  const steps = diverged.steps.map((name) => h("code", {}, name));
+
+  return h(
+    "div.callout.failed",
+    { "data-key": "divergence" },
+    h("h3", {}, "The code has diverged from the stored steps"),
+    steps.length > 0 && h("p", {}, "Steps: ", joined(steps, ", ")),
+    h("p", {}, sentence(diverged.message)),
+    changeButton([job], label, run),
+  );
+}
+
+/** @param {Workflow} workflow */
+function pendingUndos(workflow) {
+  if (!workflow.pending_undos) return null;
+  const condition = isUndoing(workflow) ? "" : ", for a cancellation or an uncaught step failure";
+  return h("p.dim", { "data-key": "undos" }, count(workflow.pending_undos, "pending undo"), condition);
+}
+
+/**
+ * Explains a final run, an undo, or a failure that a plain retry would only replay.
+ * @param {Job} job
+ * @param {Workflow} workflow
+ */
+function recoveryCallout(job, workflow) {
+  const { final_run: finalRun, stored_failure: failedStep } = workflow;
   /** @type {(text: string, action?: Content) => Content} */
   const callout = (text, action) => h("div.callout.on-hold", {}, h("p", {}, text), action);
-  if (compensating) {
-    const label = "Skip compensation";
+
+  if (isUndoing(workflow)) {
+    const label = "Discard the undos";
+    const about = h("p", {}, "The job is canceled now, and the steps that were not undone keep their effects.");
     const send = () => ask(`/v1/jobs/${job.id}/cancel`, "POST", { force: true });
-    const run = () => form(`${label} of job ${job.id}?`, label, [], send, { destroys: true }).then(refreshSoon);
-    const skip = changeButton([job], label, run);
-    if (job.state === "failed") {
-      return callout("The job was canceled, but its compensation failed. Retry the job to continue it.", skip);
-    }
-    return callout("The job was canceled, and finishes when its compensation does.", skip);
+    const run = () => form(`${label} of job ${job.id}?`, label, [], send, { destroys: true, about }).then(refreshSoon);
+    const text =
+      job.state === "failed"
+        ? "An undo has failed. Retry the job to continue undoing its steps."
+        : "The job is undoing its steps, and finishes afterward.";
+    return callout(text, changeButton([job], label, run));
   }
+  if (isUndone(workflow))
+    return callout(`Steps were undone. To run the job again, restart it at or before step ${workflow.first_undone}.`);
   if (finalRun) return callout(`Final run, in which the unfinished step fails: ${finalRun.error}`);
   if (!failedStep) return null;
   return callout(
@@ -121,8 +162,8 @@ async function showAllResults(job, workflow) {
  * @param {Pick<Step, "op" | "name">} step
  */
 function restartButton(job, workflow, step) {
-  const isStopped = RESTARTABLE_STATUSES.includes(job.status) && !job.replaced_by && !workflow.compensating;
-  const isCurrent = step.op === job.ops.findIndex((op) => op.status !== "success");
+  const isStopped = RESTARTABLE_STATUSES.includes(job.status) && !job.replaced_by && !isUndoing(workflow);
+  const isCurrent = !isUndo(step) && step.op === job.ops.findIndex((op) => op.status !== "success");
   return isStopped && isCurrent && changeButton([job], "Retry from here", () => restartFrom(job, workflow, step.name));
 }
 
@@ -153,6 +194,7 @@ function stepItem(job, step, timeline, action) {
     signal !== null && `signal ${signal}`,
     until !== null && [step.type === "sleep" ? "ends " : "times out ", coming(until)],
     counts && describeCounts(counts),
+    step.undo && UNDO_LABELS[step.undo],
   ];
   return h(
     "li",

@@ -2,8 +2,9 @@
 
 import { ask, Refusal } from "../shared/api.js";
 
-/** @type {Record<Step["status"], [JobState, string]>} The color and label of each step status. */
+/** @type {Record<Step["status"] | "started", [JobState, string]>} The color and label of each step status. */
 export const STEP_STATUSES = {
+  started: ["running", "started"],
   waiting: ["waiting", "waiting"],
   success: ["succeeded", "succeeded"],
   error: ["failed", "failed"],
@@ -12,6 +13,26 @@ export const STEP_STATUSES = {
   reopened: ["canceled", "discarded"],
   abandoned: ["canceled", "abandoned"],
 };
+
+/**
+ * Returns whether the step records that another step was undone.
+ * @param {Pick<Step, "name">} step
+ */
+export const isUndo = ({ name }) => name.startsWith("undo(");
+
+/**
+ * A worker of the previous release compensates instead.
+ * @param {Workflow} workflow
+ */
+export const isUndoing = (workflow) => Boolean(workflow.undoing || workflow.compensating);
+
+/**
+ * Returns whether the workflow has undone steps, after which only a restart can run it again.
+ * @param {Workflow} workflow
+ */
+export function isUndone(workflow) {
+  return !isUndoing(workflow) && Boolean(workflow.first_undone);
+}
 
 /**
  * Returns `null` if the job has neither steps nor unread signals.

@@ -6,11 +6,11 @@ import { ask } from "../shared/api.js";
 import { applyBulk, describeJobs, report } from "../jobs/bulk.js";
 import { button, select } from "../shared/controls.js";
 import { confirm, count, form, h, refreshSoon } from "../shared/dom.js";
-import { idsOf, readEach } from "../shared/job-queries.js";
+import { BRIEF_FIELDS, fetchJobs, idsOf, readEach } from "../shared/job-queries.js";
 import { stateBadge } from "../shared/job-state.js";
 import { done } from "../shared/notice.js";
 import { render } from "../shared/render.js";
-import { fetchAllSteps, fetchWorkflow, STEP_STATUSES } from "./step-queries.js";
+import { fetchAllSteps, fetchWorkflow, isUndo, isUndoing, isUndone, STEP_STATUSES } from "./step-queries.js";
 
 /** Each workflow takes a request, for which the dialog has to wait. */
 const MAX_CHECKED_WORKFLOWS = 500;
@@ -20,7 +20,7 @@ const MAX_CHECKED_WORKFLOWS = 500;
 /** @typedef {{ job: Job, steps: Pick<Step, "name" | "status">[] }} StepHistory */
 
 /**
- * Finds the workflows in which a plain retry would only replay a failure.
+ * Finds the workflows that have undone steps, or in which a plain retry would only replay a failure.
  * @param {Job[]} jobs
  * @returns {Promise<RetryCheck>}
  */
@@ -28,9 +28,16 @@ export async function checkRetry(jobs) {
   const workflows = jobs.filter((job) => job.step_count > 0);
   const checked = await readEach(workflows.slice(0, MAX_CHECKED_WORKFLOWS), async (job) => {
     const workflow = await fetchWorkflow(job);
-    return workflow?.stored_failure && !workflow.compensating ? [{ job, workflow }] : [];
+    if (!workflow || isUndoing(workflow)) return [];
+    return workflow.stored_failure || isUndone(workflow) ? [{ job, workflow }] : [];
   });
   return { failures: checked.flat(), unchecked: workflows.length - checked.length };
+}
+
+/** @param {number[]} ids */
+export async function findUndone(ids) {
+  const { failures } = await checkRetry(await fetchJobs(ids.slice(0, MAX_CHECKED_WORKFLOWS), BRIEF_FIELDS));
+  return failures.filter(({ workflow }) => isUndone(workflow)).map(({ job }) => job);
 }
 
 /**
@@ -44,7 +51,9 @@ export async function confirmRetry({ question, verb, about }, { failures, unchec
   let chosen;
 
   // Where it is safe to restart depends on the code and on how far it got, so each combination gets its own decision.
-  const alike = Map.groupBy(failures, ({ job, workflow }) => JSON.stringify([job.kind, workflow.stored_failure]));
+  const alike = Map.groupBy(failures, ({ job, workflow }) =>
+    JSON.stringify([job.kind, workflow.stored_failure, isUndone(workflow)]),
+  );
   const warnings = [...alike.values()].map((members) => {
     const choose = () => {
       chosen = members;
@@ -66,7 +75,9 @@ export async function confirmRetry({ question, verb, about }, { failures, unchec
  */
 export async function chooseRestart(failures, recheck) {
   const histories = await readEach(failures, ({ job, workflow }) => readHistory(job, workflow));
-  const names = [...new Set(histories.flatMap(({ steps }) => steps.map(({ name }) => name)))];
+  const names = [
+    ...new Set(histories.flatMap(({ steps }) => steps.filter((step) => !isUndo(step)).map(({ name }) => name))),
+  ];
 
   // The options are keyed by position, because an object would move a name such as "2" to the front.
   const options = Object.fromEntries(names.map((name, position) => [`step ${position}`, name]));
@@ -78,7 +89,7 @@ export async function chooseRestart(failures, recheck) {
   });
 
   const about = [
-    h("p", {}, "Earlier steps keep their results, even if a later step has undone their effects."),
+    h("p", {}, "Earlier steps keep their results, so start at or before the first step whose effect was undone."),
     h("label", {}, "First step to run again", menu),
     preview,
   ];
@@ -118,6 +129,9 @@ export async function restartFrom(job, workflow, name) {
 function describeReplay(failures) {
   const [{ job, workflow }] = failures;
   const jobs = describeJobs(failures.map((failure) => failure.job));
+  if (isUndone(workflow))
+    return h("p", {}, `A plain retry cannot continue ${jobs} (${job.kind}) after steps were undone.`);
+
   const step = h("b", {}, workflow.stored_failure);
   return h("p", {}, `A plain retry of ${jobs} (${job.kind}) only replays the stored failure of step `, step, ".");
 }

@@ -48,7 +48,7 @@ const SKIP_REASONS = /** @type {const} */ ({
  * @property {object} [set] The patch of an edit.
  */
 
-/** @typedef {(ids: number[]) => Promise<number[]>} Recheck Returns those of the jobs that a selection still covers. */
+/** @typedef {(ids: number[], fields?: object) => Promise<number[]>} Recheck Returns those of the jobs that a selection still covers. */
 
 /**
  * Asks the server which jobs an action would change. `omissions` describes the other matching jobs.
@@ -71,7 +71,8 @@ export async function dryRun(verb, select, fields) {
   const ids = responses.flatMap((response) => response.ids ?? []);
   if (responses.at(-1)?.next || ids.length > MAX_SELECTED_JOBS)
     omissions.push(`all but the first ${count(MAX_SELECTED_JOBS, "job")}`);
-  return { ids: ids.slice(0, MAX_SELECTED_JOBS), omissions };
+  const rejectedIds = responses.flatMap((response) => response.rejected_ids ?? []);
+  return { ids: ids.slice(0, MAX_SELECTED_JOBS), rejectedIds, omissions };
 }
 
 /**
@@ -87,7 +88,10 @@ export async function applyBulk(verb, ids, { states, recheck, ...fields } = {}) 
   const dependents = new Set();
 
   // The server can cancel waiters before the jobs that they wait for only if it knows all of them.
-  for (const batch of batches(recheck ? await recheck(ids) : ids, verb === "cancel" ? MAX_SELECTED_JOBS : undefined)) {
+  for (const batch of batches(
+    recheck ? await recheck(ids, fields) : ids,
+    verb === "cancel" ? MAX_SELECTED_JOBS : undefined,
+  )) {
     const responses = await sendBulk({ do: verb, select: { ids: batch.join(), state: states?.join() }, ...fields });
     for (const { id, changed, error } of responses.flatMap((response) => response.results ?? [])) {
       if (changed) result.changed.push(id);

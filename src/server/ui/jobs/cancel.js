@@ -122,12 +122,8 @@ function confirmCancel({ targets, canceled, released }, context) {
     running > 0 &&
       h("p", {}, `${count(running, "running command")} will receive SIGTERM, and SIGKILL after the grace period.`),
     affectedJobs(
-      "These workflows have already run steps, which a cancellation undoes only if their handlers compensate:",
-      targets.filter((job) => isStartedWorkflow(job) && job.state !== "failed"),
-    ),
-    affectedJobs(
-      "These workflows have failed, so a cancellation runs no compensation. If the compensation of an earlier cancellation has failed, the job stays failed until you retry it, or choose Skip compensation on its page:",
-      targets.filter((job) => isStartedWorkflow(job) && job.state === "failed"),
+      "These workflows have already run steps. They run their pending undos, and other steps keep their effects:",
+      targets.filter(isStartedWorkflow),
     ),
     affectedJobs("These dependent jobs will also be canceled:", canceled),
     affectedJobs("These dependent jobs accept a cancellation and will stop waiting:", released),
@@ -150,7 +146,7 @@ async function execute({ targets }) {
   const accepted = new Set(result.changed);
   const canceled = targets.filter((job) => accepted.has(job.id) || alreadyCanceled.has(job.id));
 
-  // A compensation cannot be taken back, and only the handler knows whether there is one.
+  // A workflow may have begun to undo its steps, which cannot be taken back.
   const undo = canceled.some(isStartedWorkflow) ? undefined : () => restore(canceled, result.dependents);
   const undoLabel = areRestorable(canceled) ? "Undo" : "Undo and retry";
   report(

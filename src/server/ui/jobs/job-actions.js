@@ -20,7 +20,7 @@ import { isFinished, isPending, PENDING_STATES, stateLabel } from "../shared/job
 import { done } from "../shared/notice.js";
 import { denial, guarded } from "../shared/permissions.js";
 import { jobHref } from "../shared/routes.js";
-import { checkRetry, chooseRestart, confirmRetry } from "../job-panel/workflow-restart.js";
+import { checkRetry, chooseRestart, confirmRetry, findUndone } from "../job-panel/workflow-restart.js";
 
 const HOUR_MS = 3_600_000;
 
@@ -41,6 +41,7 @@ const HOUR_MS = 3_600_000;
  * @typedef {object} Scope
  * @property {Content} [context] Describes a selection in the dialog, and makes every action ask for confirmation.
  * @property {import("./bulk.js").Recheck} [recheck]
+ * @property {Job[]} [undone] The selected workflows that reject a retry, because they have undone steps.
  */
 
 /** @satisfies {Record<string, JobAction>} */
@@ -134,9 +135,10 @@ const ALL_ACTIONS = Object.values(ACTIONS);
  */
 export async function runAction(action, selection, description) {
   const select = { ...selection, ...(action.states && { state: statesIn(action, selection).join() }) };
-  const { ids, omissions } = await dryRun(action.verb, select, action.example?.());
+  const { ids, rejectedIds, omissions } = await dryRun(action.verb, select, action.example?.());
   const jobs = await fetchJobs(ids, BRIEF_FIELDS);
-  if (jobs.length === 0) {
+  const undone = action === ACTIONS.retry ? await findUndone(rejectedIds) : [];
+  if (jobs.length + undone.length === 0) {
     refreshSoon();
     const cause = omissions.length > 0 ? `this skips ${omissions.join("; ")}` : "it applies to none of these jobs";
     throw new Error(`cannot ${action.label.toLowerCase()}: ${cause}`);
@@ -144,9 +146,12 @@ export async function runAction(action, selection, description) {
 
   const skipped = omissions.map((omission) => h("p", {}, `This skips ${omission}.`));
   /** @type {import("./bulk.js").Recheck} */
-  const recheck = async (confirmed) =>
-    (await dryRun(action.verb, { ...select, among: confirmed.join() }, action.example?.())).ids;
-  return action.run(jobs, { context: (description || skipped.length > 0) && [description, skipped], recheck });
+  const recheck = async (confirmed, fields = action.example?.()) => {
+    const current = await dryRun(action.verb, { ...select, among: confirmed.join() }, fields);
+    // A job that is now rejected stays, so that the action reports why.
+    return [...current.ids, ...current.rejectedIds].sort((a, b) => a - b);
+  };
+  return action.run(jobs, { context: (description || skipped.length > 0) && [description, skipped], recheck, undone });
 }
 
 /**
@@ -241,10 +246,10 @@ function canChange(target) {
 }
 
 /** @type {JobAction["run"]} */
-async function retry(jobs, { context, recheck }) {
+async function retry(jobs, { context, recheck, undone = [] }) {
   const dependents = await findEndedDependents(jobs);
   const callbacks = await findEndedCallbacks([...jobs, ...dependents]);
-  const check = await checkRetry(jobs);
+  const check = await checkRetry([...jobs, ...undone]);
 
   // A selection covers the same jobs as in the CLI, unless the user asks for more.
   let added = context ? [] : dependents;
@@ -266,9 +271,13 @@ async function retry(jobs, { context, recheck }) {
       ),
     ];
     const question = `Retry ${describeJobs(jobs)}${added.length > 0 ? ` and ${label}` : ""}?`;
-    const answer = await confirmRetry({ question, verb: `Retry ${describeJobs([...jobs, ...added])}`, about }, check);
+    const wording =
+      jobs.length > 0
+        ? { question, verb: `Retry ${describeJobs([...jobs, ...added])}` }
+        : { question: `Restart ${describeJobs(undone)}?`, verb: "Close" };
+    const answer = await confirmRetry({ ...wording, about }, check);
     if (Array.isArray(answer)) return chooseRestart(answer, recheck);
-    if (!answer && !isConfirmed) return false;
+    if (!(answer || isConfirmed) || jobs.length === 0) return false;
   }
 
   const withAdded = recheck && (async () => [...(await recheck(idsOf(jobs))), ...idsOf(added)].sort((a, b) => a - b));

@@ -277,6 +277,7 @@ impl BulkCall<'_> {
     async fn predict(&self, chunk: &BulkChunk, forecast: &mut Forecast) -> Result<(), ApiError> {
         forecast.chain_starts.extend(&chunk.chain_starts);
         let ids = chunk.ids();
+        forecast.selected.extend(&ids);
 
         let commands = match &self.per_job {
             Some(PerJobAction::Edit(patch)) => {

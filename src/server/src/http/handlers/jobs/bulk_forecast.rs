@@ -16,6 +16,7 @@ use crate::{
 pub struct Forecast {
     /// The selected jobs that have started a chain of continuations.
     pub chain_starts: Vec<JobId>,
+    pub selected: Vec<JobId>,
     dry_run: DryRun,
     /// The jobs for which the action would not be rejected.
     accepted: Vec<JobId>,
@@ -61,6 +62,9 @@ impl Forecast {
     pub fn list_ids(&self, response: &mut BulkAnswer) {
         response.ids.clone_from(&self.accepted);
         response.ids.sort_unstable();
+
+        let is_rejected = |id: &JobId| self.refused > 0 && response.ids.binary_search(id).is_err();
+        response.rejected_ids = self.selected.iter().copied().filter(is_rejected).collect();
         response.first_rejection.clone_from(&self.first_rejection);
     }
 
