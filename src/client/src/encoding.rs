@@ -4,6 +4,7 @@
 //! instead. A serializer around its own therefore watches for them in the same pass.
 
 use std::{
+    any::type_name,
     cell::Cell,
     panic::{AssertUnwindSafe, catch_unwind},
 };
@@ -11,7 +12,7 @@ use std::{
 use serde::{
     Serialize, Serializer,
     de::DeserializeOwned,
-    ser::{self, Error as _},
+    ser::{self, Error as _, SerializeSeq as _},
 };
 use serde_json::{
     Error, Value,
@@ -132,6 +133,18 @@ impl<'a, S: Serializer> Serializer for Checked<'a, S> {
         serialize_tuple_struct(name: &'static str, length: usize) -> SerializeTupleStruct
         serialize_tuple_variant(name: &'static str, index: u32, variant: &'static str, length: usize) -> SerializeTupleVariant
         serialize_struct_variant(name: &'static str, index: u32, variant: &'static str, length: usize) -> SerializeStructVariant
+    }
+
+    /// Sorts a hash set, so that a replay gives a child the same arguments. Only its type tells it from a list.
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<S::Ok, S::Error> {
+        let is_set = type_name::<I>().split('<').next().is_some_and(|name| name.ends_with("HashSet"));
+        let mut items = items.into_iter();
+        let mut sorted: Vec<_> = if is_set { items.by_ref().collect() } else { Vec::new() };
+        sorted.sort_by_cached_key(|item| serde_json::to_string(item).ok());
+
+        let mut sequence = self.serialize_seq(None)?;
+        sorted.into_iter().chain(items).try_for_each(|item| sequence.serialize_element(&item))?;
+        sequence.end()
     }
 
     fn serialize_none(self) -> Result<S::Ok, S::Error> {

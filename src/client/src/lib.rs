@@ -6,7 +6,7 @@
 //! | Submit jobs | [`Kind`], [`Client::submit`], [`Client::submit_batch`], [`Client::set_schedule`] |
 //! | Find jobs | [`Client::list_jobs`], [`Client::count_jobs`] |
 //! | Run jobs | [`Worker`], [`Task`], [`Failure`] |
-//! | Write workflows | [`Task::step`], [`Task::all`], [`Task::sleep`], [`Task::wait_for`] |
+//! | Write workflows | [`Task::step`], [`Task::all`], [`Task::sleep`], [`Task::wait_for`], [`Task::changed`], [`StepFuture::undo`] |
 //! | Test an application | [`testing::TestNode`], [`testing::TestCluster`] |
 //! | Call any other route | [`Client::get`], [`Client::request`], [`Client::call`], [`api`] |
 //!
@@ -96,7 +96,9 @@ pub use raftq_api::{JobState, OnConflict, OnFailure, SubmitOutcome};
 pub use streaming::Download;
 pub use trace::TraceContext;
 pub use transport::Answer;
-pub use worker::{ChildJob, Failure, Interrupt, Next, StepError, StepErrorKind, StepOptions, Task, WaitFor, Worker};
+pub use worker::{
+    ChildJob, Failure, Interrupt, Next, StepError, StepErrorKind, StepFuture, StepOptions, Task, WaitFor, Worker,
+};
 
 use raftq_api::{
     ClusterStatus,

@@ -1,7 +1,7 @@
 //! How the Rust client's steps interact with futures, middleware and retries, on a `TestNode`.
 
 use std::{
-    collections::HashMap,
+    collections::{HashMap, HashSet},
     future::pending,
     num::ParseIntError,
     pin::pin,
@@ -10,9 +10,7 @@ use std::{
 };
 
 use futures::future::{self, Either, try_join_all};
-use raftq_client::{
-    Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, StepOptions, Task, Worker, testing::TestNode,
-};
+use raftq_client::{Failure, JobHandle, JobStatus, Kind, NewJob, Next, StepError, Task, Worker, testing::TestNode};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, value::to_raw_value};
 use tokio::sync::Notify;
@@ -208,7 +206,7 @@ async fn loser_that_is_kept_but_not_polled_neither_blocks_nor_causes_suspension(
 
 #[tokio::test]
 async fn join_of_many_branches_records_all_code_before_suspending() {
-    let fixture = Fixture::start(async |task, effects| {
+    let mut fixture = Fixture::start(async |task, effects| {
         let task = &task;
         let effects = &effects;
         let branches = (0..200).map(|index| async move {
@@ -221,6 +219,8 @@ async fn join_of_many_branches_records_all_code_before_suspending() {
     })
     .await;
 
+    // The combinator hides whether its branches await anything else.
+    fixture.worker = fixture.worker.pending_work_timeout(Duration::ZERO);
     fixture.skip_wait().await;
     assert_eq!(fixture.effects.list().len(), 200);
 
@@ -301,7 +301,7 @@ async fn cancel_in_step_starts_no_further_step() {
 
 #[tokio::test]
 async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
-    let hints = ["used twice", "inside another", "outside the handler", "cannot decode", "1 to 200"];
+    let hints = ["used twice", "inside another", "outside the handler", "cannot decode", "reserved", "1 to 200"];
     for (case, hint) in hints.into_iter().enumerate() {
         let fixture = Fixture::start(move |task, effects| async move {
             let spawned = task.clone();
@@ -311,6 +311,7 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
                 1 => drop(task.step("a", async || Ok(effects.step(&task, "b").await.is_ok())).await),
                 2 => drop(tokio::spawn(async move { shared.step(&spawned, "a").await }).await),
                 3 => drop(task.step("a", async || Ok(Undecodable { _secret: 1 })).await),
+                4 => drop(effects.step(&task, "undo(a)").await),
                 _ => drop(effects.step(&task, "").await),
             }
             Ok(json!(effects.step(&task, "after").await.is_ok()))
@@ -322,20 +323,52 @@ async fn misuse_fails_job_permanently_even_if_handler_ignores_errors() {
 }
 
 #[tokio::test]
-async fn step_with_unstorable_result_fails_without_retry_and_can_be_compensated() {
+async fn step_with_unstorable_result_fails_without_retry_and_is_undone() {
     for hint in ["cannot encode", "exceed"] {
         let fixture = Fixture::start(move |task, effects| async move {
-            let booking = match hint {
-                "exceed" => task.step("book", async || Ok("x".repeat(2 << 20))).await.map(drop),
-                _ => task.step("book", async || Ok(HashMap::from([((1, 2), 3)]))).await.map(drop),
+            let undo = move |has_result: bool| {
+                effects.add(&format!("undo {has_result}"));
+                future::ok(())
             };
-            task.step_with("undo", StepOptions::new().compensation(), async || Ok(effects.add("undo"))).await?;
-            Ok(booking.map(Value::from)?)
+            if hint == "exceed" {
+                task.step("book", async || Ok("x".repeat(2 << 20))).undo(move |result| undo(result.is_some())).await?;
+            } else {
+                let code = async || Ok(HashMap::from([((1, 2), 3)]));
+                task.step("book", code).undo(move |result| undo(result.is_some())).await?;
+            }
+            Ok(Value::Null)
         })
         .await;
         fixture.assert_fails_with(hint).await;
-        assert_eq!(fixture.effects.list(), ["undo"]);
+        assert_eq!(fixture.effects.list(), ["undo false"]);
     }
+}
+
+#[tokio::test]
+async fn blocking_handler_that_panics_in_its_undo_run_undoes_typed_results_on_its_thread() {
+    let node = start_node().await;
+    let effects = Effects::default();
+    let shared = effects.clone();
+    let worker = doubler(node.client()).handle_blocking(move |Flow, task| {
+        let effects = shared.clone();
+        let child = task.child("double", Double(4)).undo(async move |doubled| {
+            // This would panic in a task of the runtime.
+            tokio::runtime::Handle::current().block_on(async { effects.add(&format!("undo {doubled:?}")) });
+            Ok(())
+        });
+        task.block_on(child)??;
+        panic!("a bug")
+    });
+    let job = node.client().submit(Flow).await.unwrap();
+    let fixture = Fixture { node, worker, job, effects };
+
+    fixture.assert_fails_with("a bug").await;
+    assert_eq!(fixture.effects.list().len(), 0);
+
+    fixture.job.cancel().await.unwrap();
+    drain(&fixture.node, &fixture.worker).await;
+    assert_eq!(fixture.job.info().await.unwrap().status, JobStatus::Canceled);
+    assert_eq!(fixture.effects.list(), ["undo Some(8)"]);
 }
 
 #[tokio::test]
@@ -379,13 +412,20 @@ async fn suspension_waits_for_timer_but_not_for_interrupt_and_replay_repeats_no_
 }
 
 #[tokio::test]
-async fn replay_with_changed_number_of_children_fails_job() {
-    let fixture = Fixture::start(async |task, effects| {
-        task.all("a", (effects.add("run")..2).map(|_| Double(1))).await?;
-        Err(Failure::snooze(Duration::ZERO))
+async fn child_with_hash_set_and_map_has_the_same_arguments_in_a_replay() {
+    let fixture = Fixture::start(async |task, _| {
+        let set: HashSet<u8> = (0..100).collect();
+        let map: HashMap<u8, u8> = (0..100).map(|key| (key, key)).collect();
+        let unserved = NewJob::of_kind("unserved", &(set, map)).delay(HOUR * 24);
+        tokio::select! {
+            result = task.child("a", unserved) => Ok(result?),
+            result = task.sleep("deadline", HOUR) => Ok(json!(result.is_ok())),
+        }
     })
     .await;
-    fixture.assert_fails_with("recorded as a wait for 1 children, but is now a wait for 0").await;
+
+    fixture.skip_wait().await;
+    assert_eq!(fixture.result().await, true);
 }
 
 #[tokio::test]

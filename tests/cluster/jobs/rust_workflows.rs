@@ -70,7 +70,7 @@ async fn run_flow(flow: Flow, task: Task) -> Result<Value, Failure> {
             // Only the first run is slow, so a replay that ran the step again would take the other branch.
             let card = task.step("card", async || if task.attempt() > 1 { Ok(()) } else { pending().await });
             let outcome = match flow {
-                Flow::ChangedRace if task.attempt() > 1 => json!(card.await.expect_err("abandoned").reason()),
+                Flow::ChangedRace if task.attempt() > 1 => json!(card.await.is_ok()),
                 _ => json!(tokio::time::timeout(SHORT, card).await.is_ok_and(|paid| paid.is_ok())),
             };
 
@@ -158,7 +158,12 @@ async fn check_rules(client: &Client) -> anyhow::Result<()> {
 /// Rust gives up steps by dropping them, which the conformance suite covers only for a plain race.
 async fn check_dropped_steps(client: &Client) -> anyhow::Result<()> {
     assert_eq!(client.submit(Flow::TimerRace).await?.wait().await?, false);
-    assert_eq!(client.submit(Flow::ChangedRace).await?.wait().await?, "abandoned");
+    let job = client.submit(Flow::ChangedRace).await?;
+    let path = format!("/v1/jobs/{}/steps/summary", job.id());
+    while client.get::<Value>(&path).await?["diverged"].is_null() {
+        tokio::time::sleep(SHORT).await;
+    }
+    job.cancel().await?;
 
     let job = client.submit(Flow::TryJoin).unique("join").await?;
     assert!(error_of(&job).await.ends_with("broken"));

@@ -11,7 +11,7 @@ use serde_json::{Value, json, value::RawValue};
 
 use crate::{
     output::emit,
-    workflow::{self, CompensatingWorkflow, EXIT_STATUS, POLL_INTERVAL, Workflow},
+    workflow::{self, EXIT_STATUS, POLL_INTERVAL, Workflow},
 };
 
 #[derive(Serialize, Deserialize)]
@@ -73,7 +73,6 @@ macro_rules! kinds {
 
 kinds!(Echo => "echo", Fail => "fail", Crash => "crash", Snooze => "snooze");
 kinds!(Hold => "hold", Report => "report", Block => "block", Exit => "exit", Workflow => "workflow");
-kinds!(CompensatingWorkflow => "compensating_workflow");
 
 #[expect(clippy::exit, reason = "the `exit` handler simulates a crash of the process")]
 pub fn worker(client: Client) -> Worker {
@@ -94,10 +93,6 @@ pub fn worker(client: Client) -> Worker {
             hold(&job.path, &task).await
         })
         .handle(workflow::run)
-        .handle(async |CompensatingWorkflow(instructions), task: Task| {
-            task.compensate_on_cancel()?;
-            workflow::run(instructions, task).await
-        })
         // This deliberately blocks a thread of the runtime, which is harder on the worker than `handle_blocking`.
         .handle(async |job: Block, _task| {
             while !job.path.exists() {

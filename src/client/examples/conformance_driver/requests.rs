@@ -35,7 +35,7 @@ pub enum Request {
     Cancel { job: JobId },
     Signal { job: JobId, name: String, value: Value, key: Option<String> },
     SignalUnique { unique: String, name: String, value: Value, job: Option<Job> },
-    Retry { job: JobId, from_step: String },
+    Retry { job: JobId, from_step: Option<String> },
     GroupResults { group: String },
     Schedule { name: String, cron: String, job: Job },
     Work(WorkerSettings),
@@ -53,7 +53,7 @@ pub struct WorkerSettings {
     history_cache_mib: Option<usize>,
 }
 
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Job {
     kind: String,
@@ -114,7 +114,8 @@ impl Driver {
                 let job = signal.await?;
                 return Ok(json!({ "job": job.id(), "created": !job.existed() }));
             }
-            Request::Retry { job, from_step } => self.client?.job::<Value>(job).retry_from(&from_step).await?,
+            Request::Retry { job, from_step: Some(step) } => self.client?.job::<Value>(job).retry_from(&step).await?,
+            Request::Retry { job, from_step: None } => self.client?.job::<Value>(job).accept_code().await?,
             Request::GroupResults { group } => {
                 return Ok(json!({ "results": self.client?.group_results(&group).values::<Value>().await? }));
             }

@@ -3,11 +3,15 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
+    pin::pin,
     time::Duration,
 };
 
-use futures::future::{BoxFuture, select_all, try_join};
-use raftq_client::{Failure, NewJob, StepError, StepErrorKind, StepOptions, Task};
+use futures::{
+    FutureExt,
+    future::{BoxFuture, pending, select, select_all, try_join},
+};
+use raftq_client::{Failure, NewJob, StepError, StepErrorKind, StepFuture, StepOptions, Task};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -18,9 +22,6 @@ pub const EXIT_STATUS: i32 = 70;
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct Workflow(Vec<Instruction>);
-
-#[derive(Serialize, Deserialize)]
-pub struct CompensatingWorkflow(pub Workflow);
 
 #[derive(Serialize, Deserialize)]
 struct Instruction {
@@ -47,14 +48,25 @@ enum Action {
     Try {
         r#try: Workflow,
         #[serde(default)]
-        undo: Workflow,
+        except: Workflow,
     },
-    If {
-        r#if: PathBuf,
+    Branch {
+        #[serde(flatten)]
+        condition: Condition,
         #[serde(default)]
         then: Workflow,
         #[serde(default)]
         r#else: Workflow,
+    },
+    Submit {
+        submit: Box<Job>,
+    },
+    Bug {
+        bug: String,
+    },
+    Spawn {
+        spawn: Workflow,
+        until: PathBuf,
     },
     Emit {
         emit: String,
@@ -72,25 +84,40 @@ enum Action {
 
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
+enum Condition {
+    File { r#if: PathBuf },
+    Changed { changed: String },
+    Version { version: u32 },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(untagged)]
 enum Step {
-    Run(Run),
-    All { all: String, jobs: Vec<Job>, compensation: Option<bool> },
-    Sleep { sleep: String, ms: u64, compensation: Option<bool> },
-    Wait { wait: String, signal: Option<String>, timeout_ms: Option<u64>, compensation: Option<bool> },
+    Run(Box<Run>),
+    All { all: String, jobs: Vec<Job>, undo: Option<Code> },
+    Sleep { sleep: String, ms: u64 },
+    Wait { wait: String, signal: Option<String>, timeout_ms: Option<u64> },
 }
 
 #[derive(Default, Serialize, Deserialize)]
 struct Run {
     #[serde(rename = "run")]
     name: String,
-    fail: Option<String>,
-    unless: Option<PathBuf>,
-    hold: Option<PathBuf>,
-    reason: Option<String>,
     timeout_ms: Option<u64>,
     retries: Option<u32>,
-    #[serde(default)]
-    compensation: bool,
+    undo: Option<Code>,
+    #[serde(flatten)]
+    code: Code,
+}
+
+/// What the code of a step or an undo does.
+#[derive(Default, Serialize, Deserialize)]
+struct Code {
+    submit: Option<Job>,
+    hold: Option<PathBuf>,
+    fail: Option<String>,
+    unless: Option<PathBuf>,
+    reason: Option<String>,
     /// Has `result` and `data`, for which an `Option` would not distinguish null from an absent field.
     #[serde(flatten)]
     other_fields: Map<String, Value>,
@@ -129,7 +156,7 @@ fn follow(Workflow(instructions): Workflow, task: &Task) -> BoxFuture<'_, Result
                 Ok(Err(error)) => {
                     if let Some(name) = compensate {
                         emit_caught(task, &error)?;
-                        Run { name, compensation: true, ..Run::default() }.execute(task).await?;
+                        Run { name, ..Run::default() }.execute(task).await?;
                     }
                     return Err(error.into());
                 }
@@ -166,15 +193,28 @@ impl Action {
             Self::Parallel { parallel: (first, second) } => {
                 Ok(json!(try_join(follow(first, task), follow(second, task)).await?))
             }
-            Self::Try { r#try, undo } => {
+            Self::Try { r#try, except } => {
                 let outcome = follow(r#try, task).await.map(Ok).or_else(into_step_error)?;
                 if let Err(error) = &outcome {
                     emit_caught(task, error)?;
-                    follow(undo, task).await?;
+                    follow(except, task).await?;
                 }
                 outcome
             }
-            Self::If { r#if, then, r#else } => Ok(follow(if r#if.exists() { then } else { r#else }, task).await?),
+            Self::Branch { condition, then, r#else } => {
+                Ok(follow(if condition.holds(task) { then } else { r#else }, task).await?)
+            }
+            Self::Submit { submit } => {
+                task.client().submit_job(*submit).await?;
+                Ok(Value::Null)
+            }
+            Self::Bug { bug } => return Err(bug.into()),
+            Self::Spawn { spawn, until } => {
+                // A branch cannot outlive its scope, so the end of the pause abandons its steps.
+                let branch = follow(spawn, task).then(|_| pending());
+                select(branch, pin!(wait_for_file(&until, task))).await.factor_first().0?;
+                Ok(Value::Null)
+            }
             Self::Emit { emit } => {
                 // The library has no streams. A replay treats a log line like an emitted value.
                 task.log(&emit);
@@ -194,34 +234,35 @@ impl Action {
     }
 }
 
+impl Condition {
+    fn holds(self, task: &Task) -> bool {
+        match self {
+            Self::File { r#if } => r#if.exists(),
+            Self::Changed { changed } => task.changed(&changed),
+            Self::Version { version } => {
+                std::env::var("CONFORMANCE_VERSION").ok().and_then(|own| own.parse().ok()).unwrap_or(0) >= version
+            }
+        }
+    }
+}
+
 impl Step {
     fn name(&self) -> &str {
         match self {
-            Self::Run(Run { name, .. })
-            | Self::All { all: name, .. }
-            | Self::Sleep { sleep: name, .. }
-            | Self::Wait { wait: name, .. } => name,
+            Self::Run(run) => &run.name,
+            Self::All { all: name, .. } | Self::Sleep { sleep: name, .. } | Self::Wait { wait: name, .. } => name,
         }
     }
 
     async fn execute(self, task: &Task) -> Result<Value, StepError> {
         match self {
-            Self::All { compensation: Some(true), .. }
-            | Self::Sleep { compensation: Some(true), .. }
-            | Self::Wait { compensation: Some(true), .. } => task.as_compensation(self.call(task)).await,
-            _ => self.call(task).await,
-        }
-    }
-
-    async fn call(self, task: &Task) -> Result<Value, StepError> {
-        match self {
             Self::Run(run) => run.execute(task).await,
-            Self::All { all, jobs, .. } => {
+            Self::All { all, jobs, undo } => {
                 let jobs: Vec<NewJob> = jobs.into_iter().map(NewJob::from).collect();
-                task.all(all, jobs).await.map(Value::from)
+                with_undo(task.all(&all, jobs), task, &all, undo).await.map(Value::from)
             }
-            Self::Sleep { sleep, ms, .. } => task.sleep(sleep, Duration::from_millis(ms)).await.map(Value::from),
-            Self::Wait { wait, signal, timeout_ms, .. } => {
+            Self::Sleep { sleep, ms } => task.sleep(sleep, Duration::from_millis(ms)).await.map(Value::from),
+            Self::Wait { wait, signal, timeout_ms } => {
                 let mut wait = task.wait_for(wait);
                 if let Some(signal) = signal {
                     wait = wait.signal(&signal);
@@ -244,17 +285,23 @@ impl Run {
         if let Some(retries) = self.retries {
             options = options.retries(retries);
         }
-        if self.compensation {
-            options = options.compensation();
-        }
-        task.step_with(&self.name, options, || self.run_code(task)).await.map(|result| json!(result))
+        let code = async || {
+            emit(json!({ "event": "step", "job": task.id(), "name": self.name, "lease": task.lease() }));
+            self.code.run(&self.name, task).await
+        };
+        let step = task.step_with(&self.name, options, code);
+        with_undo(step, task, &self.name, self.undo).await.map(|result| json!(result))
     }
+}
 
-    async fn run_code(&self, task: &Task) -> Result<RunResult, Failure> {
-        emit(json!({ "event": "step", "job": task.id(), "name": self.name, "lease": task.lease() }));
+impl Code {
+    async fn run(&self, name: &str, task: &Task) -> Result<RunResult, Failure> {
+        if let Some(job) = &self.submit {
+            task.client().submit_job(job.clone()).await?;
+        }
         if let Some(path) = &self.hold {
             let mut event =
-                InterruptionEvent(Some(json!({ "event": "step_interrupted", "job": task.id(), "name": self.name })));
+                InterruptionEvent(Some(json!({ "event": "step_interrupted", "job": task.id(), "name": name })));
             wait_for_file(path, task).await?;
             event.0.take();
         }
@@ -288,6 +335,18 @@ impl Drop for InterruptionEvent {
     }
 }
 
+fn with_undo<T, F>(step: StepFuture<T, F>, task: &Task, name: &str, undo: Option<Code>) -> StepFuture<T, F>
+where
+    T: Serialize + Send + 'static,
+{
+    let Some(code) = undo else { return step };
+    let (task, name) = (task.clone(), name.to_owned());
+    step.undo(async move |result| {
+        emit(json!({ "event": "undo", "job": task.id(), "name": name, "lease": task.lease(), "result": result }));
+        code.run(&format!("undo({name})"), &task).await.map(drop)
+    })
+}
+
 async fn wait_for_file(path: &Path, task: &Task) -> Result<(), Failure> {
     while !path.exists() {
         task.check_interrupt()?;
@@ -299,7 +358,6 @@ async fn wait_for_file(path: &Path, task: &Task) -> Result<(), Failure> {
 fn emit_caught(task: &Task, error: &StepError) -> Result<(), Failure> {
     let class = match error.kind() {
         StepErrorKind::TimedOut => "timeout",
-        StepErrorKind::Canceled => "canceled",
         _ => "failed",
     };
     emit(json!({

@@ -18,7 +18,7 @@ use super::{
     signal::{SignalRecipient, note_recipient},
     waiter,
 };
-use crate::{Client, ClientError, encoding::encode_exact};
+use crate::{Client, ClientError, encoding::encode_exact, worker::admit_submission};
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
 pub struct JobHandle<T = Value> {
@@ -151,11 +151,14 @@ impl<T> JobHandle<T> {
 
     /// Retries a workflow from this step, which runs again together with all later steps.
     pub async fn retry_from(&self, step: &str) -> Result<(), ClientError> {
-        self.client
-            .endpoint(RetryJob(self.id))
-            .body(&RetryRequest { from_step: Some(step.into()), accept_code: false })
-            .execute()
-            .await
+        let request = RetryRequest { from_step: Some(step.into()), ..RetryRequest::default() };
+        self.client.endpoint(RetryJob(self.id)).body(&request).execute().await
+    }
+
+    /// Lets a diverged workflow continue with the workers' code, which need not call the job's stored steps.
+    pub async fn accept_code(&self) -> Result<(), ClientError> {
+        let request = RetryRequest { accept_code: true, ..RetryRequest::default() };
+        self.client.endpoint(RetryJob(self.id)).body(&request).execute().await
     }
 
     /// Deletes the job, unless a worker holds it.
@@ -171,6 +174,7 @@ impl<T> JobHandle<T> {
 
     /// Like [`JobHandle::send_signal`], but safe to repeat: the job accepts only the first signal with this key.
     pub async fn send_signal_with_key(&self, name: &str, value: impl Serialize, key: &str) -> Result<(), ClientError> {
+        admit_submission()?;
         let value = encode_exact(&value).map_err(|error| encoding_error("the signal's value", &error))?;
         let signal =
             SignalRequest { name: name.into(), value: Some(value), key: Some(key.into()), ..Default::default() };

@@ -8,9 +8,10 @@ use std::{
 use raftq_api::{
     Amount, Backoff, Depends, FinalStatuses, JobId, JobRef, JobState, OnConflict, OnFailure, Priority, Rate, Spec,
 };
+use ring::digest::{SHA256, digest};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{
-    Map, Number, Value,
+    Map, Number, Value, json,
     value::{RawValue, to_raw_value},
 };
 
@@ -67,6 +68,21 @@ impl NewJob {
     /// Creates a job of a kind that has no Rust type.
     pub fn of_kind(kind: &str, args: &impl Serialize) -> Self {
         Self::with_payload(kind, encode_plain(args))
+    }
+
+    /// Identifies the work of a step's children: the kind and the arguments of each op.
+    pub(crate) fn digest(jobs: &[Self]) -> Box<str> {
+        let describe = |op: &Value| json!([op["kind"], op.get("args").or(op.get("argv")).or(op.get("shell"))]);
+        let specs = jobs.iter().map(|job| serde_json::to_value(&job.draft.spec).unwrap_or_default());
+        let ops = specs.map(|spec| match spec["ops"].as_array() {
+            Some(ops) => ops.iter().map(describe).collect(),
+            None => json!([describe(&spec)]),
+        });
+
+        let mut work: Value = ops.collect();
+        work.sort_all_objects();
+        let hash = digest(&SHA256, work.to_string().as_bytes());
+        hash.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect::<String>().into()
     }
 
     fn with_payload(kind: &str, payload: serde_json::Result<Box<RawValue>>) -> Self {

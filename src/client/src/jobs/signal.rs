@@ -9,7 +9,7 @@ use raftq_api::{
 use serde::Serialize;
 
 use super::{JobHandle, NewJob, handle::random_signal_key, new_job::encoding_error};
-use crate::{Client, ClientError, encoding::encode_exact};
+use crate::{Client, ClientError, encoding::encode_exact, worker::admit_submission};
 
 /// A signal from [`Client::signal`]. Awaiting it returns the job that has received it.
 #[must_use = "a signal is not sent until you await it"]
@@ -60,6 +60,7 @@ impl IntoFuture for UniqueSignal {
     fn into_future(self) -> Self::IntoFuture {
         let Self { client, request } = self;
         Box::pin(async move {
+            admit_submission()?;
             let call = client.endpoint(SignalByKey).body(&request?);
             let response: UniqueSignalResponse = call.fetch().await?;
             let recipient_state = note_recipient(response.id, response.state);

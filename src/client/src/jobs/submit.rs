@@ -22,6 +22,7 @@ use crate::{
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::{ResponseError, unexpected_response},
     idempotency, running_job,
+    worker::admit_submission,
 };
 
 pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;
@@ -105,6 +106,7 @@ impl Client {
         if batch.jobs.is_empty() {
             return Ok(Vec::new());
         }
+        admit_submission()?;
 
         let jobs = batch.jobs.into_iter().map(|job| match &batch.key {
             Some(key) => job.idempotency_key(key),
@@ -148,6 +150,7 @@ impl Client {
     }
 
     async fn submit_one(&self, job: NewJob) -> Result<SubmitReceipt, ClientError> {
+        admit_submission()?;
         if job.can_merge() && self.inline().is_none() {
             let item = serde_json::to_vec(&job.into_spec()?).map_err(|error| encoding_error("the job", &error))?;
             let sender = running_job::submitter()?;

@@ -125,17 +125,18 @@ impl Attempt {
     /// Returns the attempt's last call, and keeps the history if the job is likely to run again.
     fn conclude_workflow(&self, outcome: LeaseItem) -> LeaseItem {
         let workflow = self.task.workflow();
-        self.task.publish_held_updates();
         if let Some(warning) = workflow.inspect(|run| run.suspension_warning()) {
             self.task.updates().push_log(warning);
         }
-        if let Some(warning) = workflow.inspect(|run| run.skipped_steps_warning(&outcome)) {
-            self.task.updates().push_log(&warning);
-        }
         let call = workflow.change(|run| run.conclude(outcome));
+        if call.diverged.is_none() {
+            self.task.publish_held_updates();
+        }
+
         let has_succeeded = call.outcome.as_deref() == Some(LeaseItem::SUCCESS);
         let has_job_ended = has_succeeded || call.retryable == Some(false);
-        if !has_job_ended && let Some(history) = workflow.change(|run| run.take_history()) {
+        if !has_job_ended {
+            let history = workflow.change(|run| run.take_history());
             self.session.histories().insert(self.task.id(), history);
         }
         call
@@ -264,6 +265,8 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         self.task.workflow().change(|run| run.abort(Interrupt::Ended.into(), Some(Interrupt::Ended)));
+        // An undo that owns a clone of the task would keep it alive.
+        drop(self.task.workflow().change(|run| std::mem::take(&mut run.undos.code)));
     }
 }
 

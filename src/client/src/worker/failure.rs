@@ -135,8 +135,8 @@ impl Failure {
         matches!(self.action, Action::Snooze(_) | Action::SnoozeLimit(..) | Action::Suspend)
     }
 
-    /// Returns whether the handler was stopped because its job waits for children, a time or a signal, or
-    /// continues on another worker after a shutdown.
+    /// Returns whether the handler was stopped because its job waits for children, a time or a signal,
+    /// continues on another worker after a shutdown, has diverged from its history, or has undone its steps.
     pub fn is_suspension(&self) -> bool {
         self.action == Action::Suspend
     }
@@ -169,6 +169,11 @@ impl Failure {
         let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
         let message = format!("the handler panicked: {}", text.unwrap_or("no message"));
         Self::without_source(Action::Panic, message)
+    }
+
+    /// Fails a job whose handler has misused steps.
+    pub(super) fn invalid_step(message: String) -> Self {
+        Self::permanent(message).with_reason("invalid_step")
     }
 
     pub(super) fn suspension() -> Self {

@@ -53,12 +53,13 @@ impl Next {
             }
             Err(failure) => {
                 let mut call = failure.to_lease_call(task.interrupt());
-                // The handler has had its chance to compensate. If a step has ended the attempt, its call replaces this one.
+                // The handler has had its chance to catch the error. If a step has ended the attempt, its call replaces this one.
                 let is_own_error = task.interrupt().is_none() || failure.is_permanent();
                 call.raised_by_handler = call.fail_reason.is_some() && is_own_error;
 
-                if failure.failed_step().is_some() {
-                    task.workflow().change(|run| run.note_passed_on_failure());
+                call.step_failed = failure.is_permanent() && failure.failed_step().is_some();
+                if call.step_failed {
+                    task.workflow().change(|run| run.require_caught_up(task.interrupt()));
                 }
                 if let Some(error) = call.error.as_deref() {
                     tracing::warn!(parent: &span, error, "job failed");
@@ -78,7 +79,7 @@ where
     with_json(move |args: K, task: Task| {
         // Each layer of `async` would otherwise hold its own copy of a large future.
         let handling = Box::pin(function(args, task.clone()));
-        async move { workflow::drive(&task, handling).await? }
+        async move { workflow::run_handler(&task, async { workflow::drive(&task, handling).await? }).await }
     })
 }
 
@@ -109,7 +110,9 @@ where
         let span = Span::current();
         let trace = TraceContext::current();
         let threads = task.threads().clone();
-        let run = move || RUNNING_JOB.sync_scope(task.id().0, || function(args, task));
+        let id = task.id().0;
+        let handle = move || workflow::block_on(workflow::run_handler(&task, async { function(args, task.clone()) }));
+        let run = move || RUNNING_JOB.sync_scope(id, handle);
         let thread = threads.spawn_blocking(move || span.in_scope(|| trace.sync_scope(run)));
 
         async move {
@@ -125,6 +128,7 @@ where
 /// Checks the result of the whole chain, because middleware can replace the handler's outcome.
 fn accept_result(task: &Task, result: Box<RawValue>) -> HandlerResult {
     let result = task.unless_interrupted(result)?;
+    task.workflow().change(|run| run.require_caught_up(task.interrupt()));
     // A node can close the connection on a huge request, which would look like an outage until the lease expires.
     check_encoded("result", Ok(result), JOB_TOTAL_BYTES_MAX as usize).map_err(Failure::permanent)
 }

@@ -38,11 +38,12 @@ use futures::FutureExt;
 use tokio::{runtime, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::workflow::admit_submission;
 pub use self::{
     failure::{Failure, Interrupt},
     handler::Next,
     task::Task,
-    workflow::{ChildJob, StepError, StepErrorKind, StepOptions, WaitFor},
+    workflow::{ChildJob, StepError, StepErrorKind, StepFuture, StepOptions, WaitFor},
 };
 use self::{
     handler::{Handler, HandlerResult, Middleware},

@@ -81,6 +81,7 @@ impl Session {
             kinds: Some(worker.handlers.keys().cloned().collect()),
             steps: true,
             step_outcomes: true,
+            undo: true,
             ..ClaimRequest::default()
         };
 

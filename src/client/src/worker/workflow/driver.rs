@@ -2,6 +2,7 @@
 
 use std::{
     future::poll_fn,
+    panic::AssertUnwindSafe,
     pin::{Pin, pin},
     sync::{
         Arc,
@@ -11,14 +12,19 @@ use std::{
     thread::{self, Thread},
 };
 
-use futures::task::AtomicWaker;
+use futures::{FutureExt, task::AtomicWaker};
 use raftq_api::LeaseId;
 
-use super::run::{Progress, Run};
-use crate::{Failure, Task};
+use super::{
+    run::{Progress, Run},
+    undo::run_undos,
+};
+use crate::{ClientError, Failure, Task};
 
 tokio::task_local! {
     static SCOPE: Scope;
+    /// The attempt whose handler is running, except within its steps.
+    pub(super) static HANDLER: Option<Task>;
 }
 
 /// The code that is being polled.
@@ -46,6 +52,23 @@ struct Wakeup {
 
 struct Unpark(Thread);
 
+/// Runs a handler, and in an undo run also its undos.
+pub(in crate::worker) async fn run_handler<T>(
+    task: &Task,
+    handler: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let caught = AssertUnwindSafe(HANDLER.scope(Some(task.clone()), handler)).catch_unwind();
+    let result = caught.await.unwrap_or_else(|payload| Err(Failure::from_panic(payload)));
+    if task.workflow().inspect(|run| run.undos.is_collecting) { Err(Box::pin(run_undos(task)).await) } else { result }
+}
+
+/// Refuses a submission or a signal that a workflow's replay would repeat.
+pub(crate) fn admit_submission() -> Result<(), ClientError> {
+    let Ok(Some(task)) = HANDLER.try_with(Clone::clone) else { return Ok(()) };
+    let admission = task.workflow().change(|run| run.admit_submission(task.interrupt()));
+    admission.map_err(|problem| ClientError::Usage(format!("cannot send the request: {problem}")))
+}
+
 /// Runs a future that can use steps. If the workflow ends the run, the future is dropped.
 pub(in crate::worker) async fn drive<F: Future>(task: &Task, future: F) -> Result<F::Output, Failure> {
     if let Some(failure) = task.workflow().change(Run::take_failure) {
@@ -72,14 +95,18 @@ impl Task {
     /// # Errors
     /// If the job is suspended or a step has ended the attempt. Return the error from the handler.
     pub fn block_on<F: Future>(&self, steps: F) -> Result<F::Output, Failure> {
-        // Within tokio's `block_on`, a blocking library that has its own runtime would panic.
-        let waker = Waker::from(Arc::new(Unpark(thread::current())));
-        let mut driven = pin!(drive(self, steps));
-        loop {
-            match driven.as_mut().poll(&mut Context::from_waker(&waker)) {
-                Poll::Ready(result) => return result,
-                Poll::Pending => thread::park(),
-            }
+        block_on(drive(self, steps))
+    }
+}
+
+/// Within tokio's `block_on`, a blocking library that has its own runtime would panic.
+pub(in crate::worker) fn block_on<F: Future>(future: F) -> F::Output {
+    let waker = Waker::from(Arc::new(Unpark(thread::current())));
+    let mut future = pin!(future);
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => thread::park(),
         }
     }
 }

@@ -8,11 +8,10 @@ use serde_json::value::RawValue;
 
 use crate::{JobOutcome, JobStatus};
 
-pub(super) const REASON_CANCELED: &str = "canceled";
-
 /// A step has failed permanently, and fails in the same way in every replay.
 ///
-/// If the handler returns this error, even as the source of another error, the job fails without a retry.
+/// If the handler returns this error, even as the source of another error, the job's steps are
+/// [undone](crate::StepFuture::undo), and it fails without a retry.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("step '{}' failed", .cause.step)]
 pub struct StepError {
@@ -29,8 +28,6 @@ pub struct StepError {
 pub enum StepErrorKind {
     /// The timeout of a wait or a time limit has expired.
     TimedOut,
-    /// The job was canceled, and its handler [compensates](crate::Task::compensate_on_cancel).
-    Canceled,
     /// Any other failure, including that of a canceled child.
     Failed,
 }
@@ -56,13 +53,9 @@ impl StepError {
         &self.cause.step
     }
 
-    /// Tells a timeout and a cancellation from other failures.
+    /// Tells a timeout from other failures.
     pub fn kind(&self) -> StepErrorKind {
-        match self.reason() {
-            Some(REASON_CANCELED) => StepErrorKind::Canceled,
-            reason if self.is_timeout || reason == Some("time") => StepErrorKind::TimedOut,
-            _ => StepErrorKind::Failed,
-        }
+        if self.is_timeout || self.reason() == Some("time") { StepErrorKind::TimedOut } else { StepErrorKind::Failed }
     }
 
     /// Returns the recorded error of the step's code, or else a description of the failure.
@@ -76,8 +69,7 @@ impl StepError {
     }
 
     /// Returns why the step failed, as a word: the [code's own reason](crate::Failure::with_reason), `error`, `panic`,
-    /// `time`, `invalid_result`, `lost_contact`, `canceled` or `abandoned`. A wait that has failed by itself has no
-    /// reason.
+    /// `time`, `invalid_result` or `lost_contact`. A wait that has failed by itself has no reason.
     pub fn reason(&self) -> Option<&str> {
         self.details.reason.as_deref()
     }
@@ -104,11 +96,6 @@ impl StepError {
             children: Vec::new(),
             details: Box::default(),
         }
-    }
-
-    pub(super) fn abandoned(name: &Arc<str>) -> Self {
-        let details = Box::new(Details { reason: Some("abandoned".into()), ..Details::default() });
-        Self { details, ..Self::new(name, "an earlier run abandoned the step, but this run still awaits it") }
     }
 
     pub(super) fn from_record(record: &StepRecord, children: Vec<JobOutcome>) -> Self {

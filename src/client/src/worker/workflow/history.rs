@@ -3,7 +3,7 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use raftq_api::{ChildRecord, StepRecord, StepStatus, StepType};
-use serde::Deserialize;
+use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use super::StepError;
@@ -21,10 +21,13 @@ pub(in crate::worker) struct StepOutput {
 }
 
 /// What must not change between runs.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Default)]
 pub(in crate::worker) struct StepShape {
     pub step_type: StepType,
     pub children: usize,
+    pub signal: Option<Arc<str>>,
+    /// Identifies the children's kinds and arguments.
+    pub digest: Option<Box<str>>,
 }
 
 /// One page of a history or of its changes, or all of those pages together.
@@ -67,10 +70,6 @@ impl History {
         self.steps.get(name)
     }
 
-    pub fn forget(&mut self, name: &str) {
-        self.steps.remove(name);
-    }
-
     pub fn is_empty(&self) -> bool {
         self.steps.is_empty()
     }
@@ -108,8 +107,19 @@ impl History {
 }
 
 impl StoredStep {
-    pub fn shape(&self) -> StepShape {
-        StepShape { step_type: self.record.step_type, children: self.record.children.unwrap_or(0) as usize }
+    /// Returns the property in which a call contradicts this record.
+    pub fn difference(&self, shape: &StepShape) -> Option<&'static str> {
+        let record = &self.record;
+        let is_binding = !record.optional || record.status == StepStatus::Waiting;
+        if record.step_type != shape.step_type {
+            Some("type")
+        } else if record.status != StepStatus::Started && record.children.unwrap_or(0) as usize != shape.children {
+            Some("number of children")
+        } else if is_binding && record.signal.is_some() && record.signal != shape.signal {
+            Some("signal")
+        } else {
+            (is_binding && record.digest.is_some() && record.digest != shape.digest).then_some("children's arguments")
+        }
     }
 
     pub fn is_abandoned(&self) -> bool {
@@ -138,14 +148,13 @@ impl StoredStep {
     }
 }
 
-impl StepShape {
-    pub fn describe(self) -> String {
-        match self.step_type {
-            StepType::Children => format!("a wait for {} children", self.children),
-            StepType::Sleep => "a sleep".to_owned(),
-            StepType::Signal => "a wait for a signal".to_owned(),
-            _ => "a step that runs code".to_owned(),
-        }
+impl StepOutput {
+    pub fn value<T: DeserializeOwned>(self) -> serde_json::Result<T> {
+        serde_json::from_str(self.result.as_deref().unwrap_or(RawValue::NULL).get())
+    }
+
+    pub fn values<T: DeserializeOwned>(self) -> serde_json::Result<Vec<T>> {
+        self.children.iter().map(|child| child.result().map_err(serde::de::Error::custom)).collect()
     }
 }
 

@@ -22,6 +22,7 @@ mod replay;
 mod run;
 mod signal_wait;
 mod steps;
+mod undo;
 
 use std::{
     convert::Infallible,
@@ -30,10 +31,11 @@ use std::{
 
 use tokio::{sync::watch, time::sleep_until};
 
+pub(crate) use self::driver::admit_submission;
 use self::run::{Demand, Run, SlotState};
 pub(super) use self::{
     cache::HistoryCache,
-    driver::{drive, ignore_as_pending_work},
+    driver::{block_on, drive, ignore_as_pending_work, run_handler},
     error::StepCause,
     history::HistoryPage,
     outbox::rejection,
@@ -45,6 +47,7 @@ pub use self::{
     options::StepOptions,
     signal_wait::WaitFor,
     steps::ChildJob,
+    undo::StepFuture,
 };
 
 /// The steps of one attempt, which the handler and the worker's thread share.

@@ -8,7 +8,6 @@ use std::time::Duration;
 pub struct StepOptions {
     pub(super) timeout: Option<Duration>,
     pub(super) retries: Option<u32>,
-    pub(super) is_compensation: bool,
 }
 
 impl StepOptions {
@@ -21,12 +20,6 @@ impl StepOptions {
     /// Code that blocks cannot be dropped, so its late result is discarded.
     pub fn timeout(self, timeout: Duration) -> Self {
         Self { timeout: Some(timeout), ..self }
-    }
-
-    /// Marks a step that undoes earlier steps. The step never receives a cancellation, and only a forced cancellation
-    /// interrupts it.
-    pub fn compensation(self) -> Self {
-        Self { is_compensation: true, ..self }
     }
 
     /// Replaces the job's retries during this step. A lost worker also uses a retry, so 0 means at most once.

@@ -104,15 +104,9 @@ impl Outbox {
         self.queue.extend(mem::take(&mut self.held_abandonments));
     }
 
-    /// Returns the waits for the `suspend` call, and queues those that do not fit.
+    /// Returns the waits for the `suspend` call.
     pub fn take_waits(&mut self) -> Vec<StepSpec> {
-        loop {
-            let count = steps_in_call(&self.held_waits);
-            if count == self.held_waits.len() {
-                return self.held_waits.drain(..).collect();
-            }
-            self.queue.extend(self.held_waits.drain(..count));
-        }
+        mem::take(&mut self.held_waits).into()
     }
 }
 
@@ -171,8 +165,9 @@ mod tests {
         let mut outbox = Outbox::default();
         ["a", "b", "c"].into_iter().for_each(|name| outbox.push(StepSpec { name: name.into(), ..large.clone() }));
         [6000, 4000, 1, 2].into_iter().for_each(|count| outbox.hold_wait(children(count)));
-        assert_eq!(outbox.take_waits().len(), 2);
-        assert_eq!([(); 4].map(|()| outbox.take_call().len()), [2, 1, 2, 0]);
+        assert!(!outbox.fits_in_suspension());
+        outbox.release_waits();
+        assert_eq!([(); 4].map(|()| outbox.take_call().len()), [2, 1, 2, 2]);
     }
 
     #[test]

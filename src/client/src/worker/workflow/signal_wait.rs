@@ -10,7 +10,11 @@ use futures::future::BoxFuture;
 use raftq_api::{StepSpec, StepType};
 use serde::de::DeserializeOwned;
 
-use super::{StepError, history::StepShape, steps::Step};
+use super::{
+    StepError,
+    history::{StepOutput, StepShape},
+    steps::Step,
+};
 use crate::{Task, request::millis};
 
 /// The future of [`Task::wait_for`]. Set its options before you await it.
@@ -57,7 +61,7 @@ impl<T: DeserializeOwned + 'static> Future for WaitFor<T> {
 }
 
 async fn receive<T: DeserializeOwned>(task: Task, wait: StepSpec) -> Result<T, StepError> {
-    let mut step = Step::new(&task, &wait.name);
-    let output = step.wait(StepShape { step_type: StepType::Signal, children: 0 }, || Ok(wait)).await?;
-    step.decode(output).await
+    let signal = Some(wait.signal.clone().unwrap_or_else(|| wait.name.clone()));
+    let shape = StepShape { step_type: StepType::Signal, signal, ..StepShape::default() };
+    Step::new(&task, &wait.name).wait(shape, || Ok(wait), StepOutput::value).await
 }

@@ -4,7 +4,7 @@ use std::{
     future::{pending, poll_fn},
     panic::AssertUnwindSafe,
     pin::pin,
-    sync::Arc,
+    sync::{Arc, Mutex},
     task::{Context, Poll},
     time::{Duration, Instant},
 };
@@ -15,10 +15,11 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    StepError, StepOptions,
-    driver::Scope,
+    StepError, StepFuture, StepOptions,
+    driver::{HANDLER, Scope},
     history::{StepOutcome, StepOutput, StepShape},
-    run::{Run, StepCall, Turn},
+    run::{INNER_NAME_BYTES_MAX, Run, StepCall, Turn, check_name},
+    undo::{Decoder, Undo},
 };
 use crate::{
     ClientError, Failure, Kind, NewJob, Submit, Task,
@@ -28,11 +29,6 @@ use crate::{
 };
 
 const RESULT_BYTES_MAX: usize = 2 << 20;
-
-tokio::task_local! {
-    /// Set while [`Task::as_compensation`] polls its steps.
-    static IS_COMPENSATION: bool;
-}
 
 /// A job that a step can submit: a [`Kind`], a [`NewJob`] of any kind, or a job from
 /// [`Client::submit`](crate::Client::submit) that you have not awaited, which has both options and a typed result.
@@ -55,6 +51,9 @@ pub(super) struct Step<'a> {
     task: &'a Task,
     name: Arc<str>,
     options: StepOptions,
+    undo: Arc<Mutex<Option<Undo>>>,
+    /// The step runs an undo, whose errors are never recorded.
+    is_undo: bool,
     /// A repeated name belongs to another step.
     is_open: bool,
 }
@@ -68,44 +67,46 @@ impl Task {
     ///
     /// Await steps in the handler's own task, and combine them with `join!` or `select!`. Dropping the future stops
     /// `code` and abandons the step, which then never runs again.
-    pub async fn step<T, F, R>(&self, name: impl AsRef<str>, code: F) -> Result<T, StepError>
+    pub fn step<T, F, R>(
+        &self,
+        name: impl AsRef<str>,
+        code: F,
+    ) -> StepFuture<T, impl Future<Output = Result<T, StepError>>>
     where
         T: Serialize + DeserializeOwned,
         F: FnOnce() -> R,
         R: Future<Output = Result<T, Failure>>,
     {
-        self.step_with(name, StepOptions::new(), code).await
+        self.step_with(name, StepOptions::new(), code)
     }
 
     /// Like [`Task::step`], with [options](StepOptions).
-    pub async fn step_with<T, F, R>(&self, name: impl AsRef<str>, options: StepOptions, code: F) -> Result<T, StepError>
+    pub fn step_with<T, F, R>(
+        &self,
+        name: impl AsRef<str>,
+        options: StepOptions,
+        code: F,
+    ) -> StepFuture<T, impl Future<Output = Result<T, StepError>>>
     where
         T: Serialize + DeserializeOwned,
         F: FnOnce() -> R,
         R: Future<Output = Result<T, Failure>>,
     {
         let mut step = Step::new(self, name.as_ref());
-        step.options = if step.options.is_compensation { options.compensation() } else { options };
-        let shape = StepShape { step_type: StepType::Run, children: 0 };
-        if step.admit(shape) {
-            step.open(shape, None);
+        step.options = options;
+        StepFuture { undo: Arc::clone(&step.undo), decode: StepOutput::value, future: step.run(code) }
+    }
+
+    /// Marks a change to the handler's steps. Returns false for a workflow that had already passed this point without
+    /// the call, and true otherwise. Every replay gets the same answer.
+    pub fn changed(&self, name: &str) -> bool {
+        let step = Step::new(self, &format!("changed({name})"));
+        if Scope::current() == Scope::StepCode {
+            step.check_scope();
+        } else if let Err(problem) = check_name(name, INNER_NAME_BYTES_MAX) {
+            step.fail_job(&problem);
         }
-        let output = step.complete(run_code(code, options.timeout)).await?;
-        step.decode(output).await
-    }
-
-    /// Requests a final run if the job is canceled, in which the unfinished step fails with the reason `canceled` and
-    /// later steps can compensate. Call this method before the first step. A job whose handler has received that failure
-    /// ends as canceled.
-    pub fn compensate_on_cancel(&self) -> Result<(), Failure> {
-        self.workflow().change(Run::compensate_on_cancel);
-        Ok(())
-    }
-
-    /// Marks all steps in `steps` as [compensations](StepOptions::compensation), including children, sleeps and waits for
-    /// signals.
-    pub async fn as_compensation<F: Future>(&self, steps: F) -> F::Output {
-        IS_COMPENSATION.scope(true, steps).await
+        self.workflow().change(|run| run.changed(Arc::clone(&step.name)))
     }
 
     /// Returns whether the handler is repeating what an earlier run has done. Meanwhile, [`Task::log`] and
@@ -118,98 +119,130 @@ impl Task {
     ///
     /// # Errors
     /// If any child did not succeed. [`StepError::children`] has every outcome.
-    pub async fn all<J: ChildJob>(
+    pub fn all<J: ChildJob>(
         &self,
         name: impl AsRef<str>,
         jobs: impl IntoIterator<Item = J>,
-    ) -> Result<Vec<J::Output>, StepError> {
-        let jobs: Vec<J> = jobs.into_iter().collect();
-        let mut step = Step::new(self, name.as_ref());
-        let shape = StepShape { step_type: StepType::Children, children: jobs.len() };
-        let define = || {
-            let jobs = jobs.into_iter().map(|job| self.client().encode_child(job.into_job()));
-            Ok(StepSpec { jobs: jobs.collect::<Result<_, _>>()?, ..StepSpec::default() })
-        };
-        let children = step.wait(shape, define).await?.children;
-        let error = match children.iter().map(|child| child.result()).collect() {
-            Ok(results) => return Ok(results),
-            Err(error) => error,
-        };
-        Err(step.reject(&error.to_string()).await)
+    ) -> StepFuture<Vec<J::Output>, impl Future<Output = Result<Vec<J::Output>, StepError>>> {
+        self.children(name, jobs.into_iter().map(J::into_job).collect(), StepOutput::values)
     }
 
     /// Like [`Task::all`], for one job.
-    pub async fn child<J: ChildJob>(&self, name: impl AsRef<str>, job: J) -> Result<J::Output, StepError> {
-        Ok(self.all(name, [job]).await?.pop().expect("a step that has succeeded has a result for each child"))
+    pub fn child<J: ChildJob>(
+        &self,
+        name: impl AsRef<str>,
+        job: J,
+    ) -> StepFuture<J::Output, impl Future<Output = Result<J::Output, StepError>>> {
+        self.children(name, vec![job.into_job()], |output| Ok(output.values()?.remove(0)))
     }
 
     /// Waits for `duration`, which counts from the first time that a run reaches this step.
     pub async fn sleep(&self, name: impl AsRef<str>, duration: Duration) -> Result<(), StepError> {
-        let mut step = Step::new(self, name.as_ref());
+        let shape = StepShape { step_type: StepType::Sleep, ..StepShape::default() };
         let define = || Ok(StepSpec { ms: Some(millis(duration)), ..StepSpec::default() });
-        step.wait(StepShape { step_type: StepType::Sleep, children: 0 }, define).await.map(drop)
+        Step::new(self, name.as_ref()).wait(shape, define, |_| Ok(())).await
+    }
+
+    fn children<T>(
+        &self,
+        name: impl AsRef<str>,
+        jobs: Vec<NewJob>,
+        decode: Decoder<T>,
+    ) -> StepFuture<T, impl Future<Output = Result<T, StepError>>> {
+        let step = Step::new(self, name.as_ref());
+        let digest = Some(NewJob::digest(&jobs));
+        let shape =
+            StepShape { step_type: StepType::Children, children: jobs.len(), signal: None, digest: digest.clone() };
+        let define = move || {
+            let jobs = jobs.into_iter().map(|job| self.client().encode_child(job));
+            Ok(StepSpec { jobs: jobs.collect::<Result<_, _>>()?, digest, ..StepSpec::default() })
+        };
+        StepFuture { undo: Arc::clone(&step.undo), decode, future: step.wait(shape, define, decode) }
     }
 }
 
 impl<'a> Step<'a> {
     pub fn new(task: &'a Task, name: &str) -> Self {
-        let is_compensation = IS_COMPENSATION.try_with(|is_set| *is_set).unwrap_or(false);
-        Self { task, name: name.into(), options: StepOptions { is_compensation, ..StepOptions::new() }, is_open: false }
+        let options = StepOptions::new();
+        Self { task, name: name.into(), options, undo: Arc::default(), is_undo: false, is_open: false }
+    }
+
+    /// Runs the undo of the step `name`. An error ends the run.
+    pub async fn undo<R: Future<Output = Result<(), Failure>>>(task: &'a Task, name: &str, code: impl FnOnce() -> R) {
+        let mut step = Self::new(task, &format!("undo({name})"));
+        step.is_undo = true;
+        drop(step.run(code).await);
     }
 
     /// Returns the outcome of a wait. `define` runs only if the wait is new.
-    pub async fn wait(
-        &mut self,
+    pub async fn wait<T>(
+        mut self,
         shape: StepShape,
         define: impl FnOnce() -> Result<StepSpec, ClientError>,
-    ) -> StepOutcome {
-        if self.admit(shape) {
-            if shape.step_type == StepType::Children && shape.children == 0 {
-                return Ok(StepOutput::default());
-            }
-            let is_new = !self.task.workflow().inspect(|run| run.is_stored(&self.name));
-            let name = Arc::clone(&self.name);
-            let step_type = shape.step_type;
-            match is_new.then(define).transpose() {
-                Ok(wait) => self.open(shape, wait.map(|wait| StepSpec { name, step_type, ..wait })),
-                Err(error) => self.fail_job(&error.to_string()),
-            }
+        decode: Decoder<T>,
+    ) -> Result<T, StepError> {
+        let (name, step_type) = (Arc::clone(&self.name), shape.step_type);
+        if let Err(problem) = self.open(shape, || Ok(Some(StepSpec { name, step_type, ..define()? }))) {
+            self.fail_job(&problem);
+        } else if !self.is_open && !self.task.workflow().inspect(Run::has_ended) {
+            // The step has no children.
+            return self.decode(StepOutput::default(), decode).await;
         }
-        self.complete(pending()).await
+        self.decode(self.complete(pending()).await?, decode).await
     }
 
-    /// A value of the wrong type is not a [`StepError`], which would make the handler undo a step that has succeeded.
-    pub async fn decode<T: DeserializeOwned>(&self, output: StepOutput) -> Result<T, StepError> {
-        let error = match serde_json::from_str(output.result.as_deref().unwrap_or(RawValue::NULL).get()) {
+    async fn run<T: Serialize + DeserializeOwned, R: Future<Output = Result<T, Failure>>>(
+        mut self,
+        code: impl FnOnce() -> R,
+    ) -> Result<T, StepError> {
+        self.open(StepShape::default(), || Ok(None)).unwrap_or_else(|problem| self.fail_job(&problem));
+        let output = self.complete(HANDLER.scope(None, run_code(code, self.options.timeout))).await?;
+        self.decode(output, StepOutput::value).await
+    }
+
+    /// A value of the wrong type is not a [`StepError`], which would undo a step that has succeeded.
+    async fn decode<T>(&self, output: StepOutput, decode: Decoder<T>) -> Result<T, StepError> {
+        match decode(output) {
             Ok(value) => return Ok(value),
-            Err(error) => error,
-        };
-        Err(self.reject(&format!("cannot decode its result: {error}")).await)
+            Err(error) => self.fail_job(&format!("cannot decode its result: {error}")),
+        }
+        pending().await
     }
 
-    /// Returns whether the step can proceed. If not, the run has ended.
-    fn admit(&self, shape: StepShape) -> bool {
-        if let Err(error) = self.task.client().require_node("steps") {
-            self.fail_job(&error.to_string());
-            return false;
+    /// Opens the step, unless the run has ended or the step waits for no children.
+    fn open(
+        &mut self,
+        shape: StepShape,
+        define: impl FnOnce() -> Result<Option<StepSpec>, ClientError>,
+    ) -> Result<(), String> {
+        let (task, name, workflow) = (self.task, &self.name, self.task.workflow());
+        task.client().require_node("steps").map_err(|error| error.to_string())?;
+        if !self.check_scope() || workflow.inspect(Run::has_ended) {
+            return Ok(());
         }
-        if !self.check_scope() || self.task.workflow().inspect(Run::has_ended) {
-            return false;
-        }
-        let admission = self.task.workflow().change(|run| run.admit(&self.name, shape));
-        admission.inspect_err(|problem| self.fail_job(problem)).is_ok()
-    }
 
-    fn open(&mut self, shape: StepShape, new_wait: Option<StepSpec>) {
-        if self.task.workflow().inspect(|run| run.is_new(&self.name)) {
-            self.task.publish_held_updates();
+        let undo = self.undo.lock().expect("no holder of this lock panics").take();
+        let call = StepCall { shape, retries: self.options.retries, has_undo: undo.is_some() };
+        workflow.change(|run| run.admit(name, &call, task.interrupt()))?;
+        if workflow.inspect(Run::has_ended) || (call.shape.step_type == StepType::Children && call.shape.children == 0)
+        {
+            return Ok(());
+        }
+
+        let is_stored = workflow.inspect(|run| run.is_stored(name));
+        let new_wait = if is_stored { None } else { define().map_err(|error| error.to_string())? };
+        if workflow.inspect(|run| run.is_new(name)) {
+            task.publish_held_updates();
         } else {
-            self.task.drop_held_updates();
+            task.drop_held_updates();
         }
 
-        let call = StepCall { shape, options: self.options, new_wait };
-        self.task.workflow().change(|run| run.open(&self.name, call));
+        if let Some(undo) = undo.filter(|_| workflow.inspect(|run| run.undos.is_collecting)) {
+            workflow.change(|run| run.undos.code.insert(Arc::clone(name), undo));
+        }
+        workflow.change(|run| run.open(name, call, new_wait));
         self.is_open = true;
+        Ok(())
     }
 
     /// After the run has ended, the future stays pending until the driver drops the handler. Other tasks get an error,
@@ -227,7 +260,6 @@ impl<'a> Step<'a> {
             match self.task.workflow().change(|run| run.poll_step(&self.name, context.waker(), self.task.interrupt())) {
                 Turn::Return(outcome) => {
                     self.task.drop_held_updates();
-                    self.warn_of_overlap();
                     return Poll::Ready(outcome);
                 }
                 Turn::RunCode(waker) => {
@@ -243,19 +275,10 @@ impl<'a> Step<'a> {
         .await
     }
 
-    fn warn_of_overlap(&self) {
-        if !self.options.is_compensation {
-            return;
-        }
-        if let Some(warning) = self.task.workflow().change(Run::take_overlap_warning) {
-            self.task.log(warning);
-        }
-    }
-
     fn finish_code(&self, CodeOutcome { result, elapsed }: CodeOutcome) {
         let spec = match result.and_then(|result| Ok(self.task.unless_interrupted(result)?)) {
             Ok(result) => StepSpec { result: Some(result), ..StepSpec::default() },
-            Err(failure) if self.is_final(&failure) => {
+            Err(failure) if !self.is_undo && self.is_final(&failure) => {
                 // The handler sees only what is recorded.
                 tracing::warn!(step = &*self.name, error = %failure, "step failed");
                 let spec = failure.to_step_spec();
@@ -288,12 +311,6 @@ impl<'a> Step<'a> {
         false
     }
 
-    /// Fails the job, and waits for the driver to drop the handler.
-    async fn reject(&self, problem: &str) -> StepError {
-        self.fail_job(problem);
-        pending().await
-    }
-
     fn fail_job(&self, problem: &str) {
         self.fail_attempt(self.permanent_failure(problem));
     }
@@ -310,7 +327,7 @@ impl<'a> Step<'a> {
     }
 
     fn permanent_failure(&self, problem: &str) -> Failure {
-        Failure::permanent(format!("cannot complete step '{}': {problem}", self.name))
+        Failure::invalid_step(format!("cannot complete step '{}': {problem}", self.name))
     }
 }
 
@@ -343,7 +360,7 @@ async fn run_code<T: Serialize + DeserializeOwned, R: Future<Output = Result<T, 
         };
         let output = result?;
 
-        // A retry would repeat the step's effect, and failing the job would skip the compensation.
+        // A retry would repeat the step's effect, and failing the job would skip the undos.
         check_encoded("result", catch_panic(|| encode_typed(&output)), RESULT_BYTES_MAX)
             .map_err(|error| Failure::permanent(error).with_reason("invalid_result"))
     };

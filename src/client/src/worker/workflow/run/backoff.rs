@@ -76,7 +76,7 @@ impl Run {
             self.waiting.remove(&name);
             self.set_phase(&name, Phase::Queued);
             self.queued.push(name);
-            self.unreplayed.clear();
+            self.has_left_replay = true;
             self.note_activity();
             self.wake_driver();
         }

@@ -1,17 +1,16 @@
 //! The state of one run of a workflow. Nothing here waits or calls the application.
 //!
 //! This file decides which step goes next. [`recording`] exchanges steps with the cluster, and [`suspension`] decides
-//! when an idle handler gives up its slot. [`receipts`] reports what the handler has received. [`backoff`],
-//! [`catch_up`] and [`compensations`] hold the steps that must not start or fail yet. [`abandoned`] ends the wait for
-//! the handler to give up a step again.
+//! when an idle handler gives up its slot. [`receipts`] reports what the handler has received. [`admission`] refuses
+//! misuse, [`backoff`] and [`divergence`] hold the steps that must not start yet, and [`undos`] tracks their undos.
 
-mod abandoned;
+mod admission;
 mod backoff;
-mod catch_up;
-mod compensations;
+mod divergence;
 mod receipts;
 mod recording;
 mod suspension;
+mod undos;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet},
@@ -21,26 +20,26 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_api::{LeaseItem, ReplayState, StepSpec, StepType};
+use raftq_api::{LeaseItem, ReplayState, StepSpec, StepStatus, StepType, UndoStatus};
 use serde::Deserialize;
 
-pub(in crate::worker) use self::suspension::{Follow, SlotState};
 use self::{
+    admission::Admission,
     backoff::Backoffs,
-    catch_up::CatchUp,
-    compensations::CodeWait,
+    divergence::Replay,
     receipts::Receipts,
     suspension::{Idleness, Probe},
+    undos::Undos,
+};
+pub(in crate::worker) use self::{
+    admission::{INNER_NAME_BYTES_MAX, check_name},
+    suspension::{Follow, SlotState},
 };
 use super::{
-    StepError, StepOptions,
-    error::REASON_CANCELED,
     history::{History, StepOutcome, StepShape},
     outbox::Outbox,
 };
 use crate::{Failure, Interrupt};
-
-const NAME_BYTES_MAX: usize = 200;
 
 /// Why a job without attempts left runs once more.
 #[derive(Clone, Deserialize)]
@@ -73,14 +72,15 @@ pub(in crate::worker) struct Demand {
 pub(in crate::worker) struct Run {
     /// Wakes the driver, if the handler has one.
     pub driver: Option<Waker>,
+    pub undos: Undos,
     settings: RunSettings,
     history: History,
     outbox: Outbox,
     used_names: HashSet<Arc<str>>,
     /// The used names whose steps have an outcome.
     reached: HashSet<Arc<str>>,
-    /// The stored steps that the handler must pass before the replay is over.
-    unreplayed: HashSet<Arc<str>>,
+    /// The handler has called a new step, or has received an outcome that no earlier run did.
+    has_left_replay: bool,
     /// The highest order at the start of the run.
     last_stored_order: Option<u64>,
     /// The steps whose futures exist. The next five fields index them by phase.
@@ -89,8 +89,7 @@ pub(in crate::worker) struct Run {
     in_flight: BTreeSet<Arc<str>>,
     waiting: BTreeSet<Arc<str>>,
     ready: BTreeMap<u64, Arc<str>>,
-    /// By order, with the time by which the handler must give the step up again.
-    abandoned: BTreeMap<u64, (Arc<str>, Instant)>,
+    abandoned: BTreeMap<u64, Arc<str>>,
     /// The step that can take its outcome before the handler is idle again. If the handler is not polling that step,
     /// the step gets another turn after its next poll.
     offered: Option<Arc<str>>,
@@ -107,17 +106,16 @@ pub(in crate::worker) struct Run {
     original_errors: HashMap<Arc<str>, Failure>,
     /// In a final run, later steps run normally.
     has_received_final_failure: bool,
-    compensates_on_cancel: bool,
-    /// The called steps that undo other steps.
-    compensations: HashSet<Arc<str>>,
+    /// A stored failure no longer waits for work outside steps.
+    has_lost_patience: bool,
     /// The worker is shutting down or the job is recalled, so no further step starts.
     is_stopping: bool,
     /// The cluster wants the job back in order to cancel it, so no further wait opens either.
     is_recalled: bool,
     receipts: Receipts,
     backoffs: Backoffs,
-    catch_up: CatchUp,
-    code_wait: CodeWait,
+    replay: Replay,
+    admission: Admission,
     probe: Probe,
     idleness: Idleness,
     slot: SlotState,
@@ -132,7 +130,7 @@ struct OpenStep {
     shape: StepShape,
     retries: Option<u32>,
     opened_at: Instant,
-    /// When a sleep ends.
+    /// When a sleep or a backoff ends.
     sleep_end: Option<Instant>,
     /// The step fails with the cause of the final run, instead of running or waiting.
     is_final_failure: bool,
@@ -162,9 +160,8 @@ struct ForcedOutcome {
 /// What the handler has stated about a step that it has reached.
 pub(in crate::worker) struct StepCall {
     pub shape: StepShape,
-    pub options: StepOptions,
-    /// The definition of a wait that is not stored.
-    pub new_wait: Option<StepSpec>,
+    pub retries: Option<u32>,
+    pub has_undo: bool,
 }
 
 /// What a step's future does in this poll.
@@ -185,39 +182,43 @@ pub(in crate::worker) enum Progress {
 impl Run {
     pub fn new(settings: RunSettings) -> Self {
         let backoffs = Backoffs::new(&settings.replay);
-        let unreplayed = backoffs.due.keys().cloned().collect();
-        Self { settings, backoffs, unreplayed, time_limit_started_at: Some(Instant::now()), ..Self::default() }
+        let mut run = Self { backoffs, time_limit_started_at: Some(Instant::now()), ..Self::default() };
+        settings.replay.started.iter().for_each(|name| run.replay.expect(name, true));
+        run.undos.is_collecting = settings.replay.undoing;
+        Self { settings, ..run }
     }
 
     pub fn begin_replay(&mut self, history: History) {
-        let last_outcome = history.records().max_by_key(|record| record.order);
-        self.last_stored_order = last_outcome.and_then(|record| record.order);
-        let open_waits = history.records().filter(|record| record.order.is_none());
-        self.unreplayed.extend(open_waits.chain(last_outcome).map(|record| Arc::clone(&record.name)));
+        for record in history.records() {
+            self.last_stored_order = self.last_stored_order.max(record.order);
+            self.admission.has_stored_wait |= record.step_type != StepType::Run;
+            let is_due =
+                self.undos.is_collecting && matches!(record.undo, Some(UndoStatus::Pending | UndoStatus::Unknown));
+            if is_due || record.status != StepStatus::Abandoned {
+                self.replay.expect(&record.name, is_due || !record.optional);
+            }
+        }
+        self.receipts.has_history = true;
         self.history = history;
-        self.find_earlier_waits();
-        self.find_landmarks();
     }
 
     pub fn is_replaying(&self) -> bool {
-        !self.unreplayed.is_empty()
+        let has_more = !self.replay.uncalled.is_empty() || !self.ready.is_empty();
+        (has_more && !self.has_left_replay) || self.undos.is_collecting
     }
 
+    /// Returns whether the history has an outcome or an open wait for this step.
     pub fn is_stored(&self, name: &str) -> bool {
-        self.history.get(name).is_some()
+        self.history.get(name).is_some_and(|stored| stored.record.status != StepStatus::Started)
     }
 
     /// Returns whether a call of this step ends the replay. A step in backoff counts as an open wait.
     pub fn is_new(&self, name: &str) -> bool {
-        !self.is_stored(name) && !self.backoffs.due.contains_key(name)
+        self.history.get(name).is_none() && !self.backoffs.due.contains_key(name) && !self.is_holding()
     }
 
     pub fn failures(&self) -> Option<u32> {
         self.settings.failures
-    }
-
-    pub fn compensate_on_cancel(&mut self) {
-        self.compensates_on_cancel = true;
     }
 
     /// Lets the running steps commit, and suspends the job instead of starting another step.
@@ -226,7 +227,7 @@ impl Run {
         self.wake_driver();
     }
 
-    /// Like [`Run::begin_stop`], but the next run receives a cancellation in place of any new wait.
+    /// Like [`Run::begin_stop`], but opens no further wait either.
     pub fn recall(&mut self) {
         self.is_recalled = true;
         self.outbox.discard_waits();
@@ -253,83 +254,42 @@ impl Run {
         }
     }
 
-    /// Checks a step that the handler has reached, and reserves its name.
-    pub fn admit(&mut self, name: &Arc<str>, shape: StepShape) -> Result<(), String> {
-        self.failed_steps.clear();
-        if name.is_empty() || name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
-            return Err(format!("expected a name of 1 to {NAME_BYTES_MAX} bytes without control characters"));
-        }
-        if !self.used_names.insert(Arc::clone(name)) {
-            return Err("the name is used twice; in a loop, put the index in the name".to_owned());
-        }
-        match self.history.get(name).filter(|stored| stored.shape() != shape) {
-            Some(stored) => Err(format!(
-                "it was recorded as {}, but is now {}; give the changed step a new name",
-                stored.shape().describe(),
-                shape.describe()
-            )),
-            None => Ok(()),
-        }
-    }
-
-    /// Opens an admitted step.
-    pub fn open(&mut self, name: &Arc<str>, call: StepCall) {
+    /// Opens an admitted step. `new_wait` is the definition of a wait that is not stored.
+    pub fn open(&mut self, name: &Arc<str>, call: StepCall, new_wait: Option<StepSpec>) {
+        self.note_call(name);
         self.outbox.release_abandonments();
+        if call.has_undo {
+            self.declare_undo(name);
+        }
+
         let stored = self.history.get(name);
         let order = stored.and_then(|stored| stored.record.order);
         let opened_at = Instant::now();
         let retry_due = self.backoffs.due.get(name).copied().filter(|_| call.shape.step_type == StepType::Run);
-        let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, call.new_wait.as_ref()));
-        let is_final_failure = order.is_none() && self.has_final_failure_for(&call);
+        let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, new_wait.as_ref()));
+        let is_final_failure = order.is_none() && self.settings.final_run.is_some() && !self.has_received_final_failure;
 
-        self.catch_up.note_call(name);
-        let is_early = order.is_none()
-            && if call.options.is_compensation { self.holds_compensations() } else { self.catch_up.awaits_cause() };
-        // A step in backoff has already started, and holding it would skip its delay.
-        let is_held = if is_final_failure { self.catch_up.is_behind() } else { is_early && retry_due.is_none() };
-        if call.options.is_compensation {
-            self.compensations.insert(Arc::clone(name));
-        }
-
-        if self.is_new(name) {
-            self.unreplayed.clear();
-        } else if order.is_some() {
-            self.reached.insert(Arc::clone(name));
-        } else {
-            self.unreplayed.remove(name);
-        }
-
-        let phase = match self.history.get(name).zip(order) {
+        let phase = match stored.zip(order) {
             Some((stored, order)) if stored.is_abandoned() => {
-                let deadline = opened_at + stored.duration() + self.settings.pending_work_timeout;
-                self.abandoned.insert(order, (Arc::clone(name), deadline));
+                self.abandoned.insert(order, Arc::clone(name));
                 Phase::Abandoned(order)
             }
             Some((stored, order)) => Phase::Decided(order, stored.outcome()),
-            None if is_held => {
-                self.catch_up.hold(name, call.new_wait);
-                self.waiting.insert(Arc::clone(name));
-                Phase::Waiting
-            }
-            None if is_final_failure || (call.shape.step_type == StepType::Run && retry_due.is_none()) => {
-                self.queued.push(Arc::clone(name));
-                Phase::Queued
-            }
-            None => {
-                if let Some(due) = retry_due {
-                    self.backoffs.pending.insert(Arc::clone(name), due);
-                } else if let Some(wait) = call.new_wait.filter(|_| !self.is_recalled) {
-                    self.outbox.hold_wait(wait);
-                }
-                self.waiting.insert(Arc::clone(name));
-                Phase::Waiting
-            }
+            None => Phase::Waiting,
         };
-
-        let StepCall { shape, options: StepOptions { retries, .. }, .. } = call;
+        let StepCall { shape, retries, .. } = call;
         let waker = Waker::noop().clone();
         let step = OpenStep { phase, waker, shape, retries, opened_at, sleep_end, is_final_failure };
         self.open.insert(Arc::clone(name), step);
+
+        if order.is_some() {
+            self.reached.insert(Arc::clone(name));
+        } else if self.is_holding() {
+            self.waiting.insert(Arc::clone(name));
+            self.replay.held.push((Arc::clone(name), new_wait));
+        } else {
+            self.start(Arc::clone(name), new_wait);
+        }
         self.note_activity();
     }
 
@@ -339,7 +299,7 @@ impl Run {
         let has_outcome = match step.phase {
             Phase::Decided(order, _) => {
                 self.ready.remove(&order);
-                self.history.get(name).is_some_and(|stored| stored.is_abandoned())
+                false
             }
             Phase::Abandoned(order) => self.abandoned.remove(&order).is_some(),
             Phase::Halted => true,
@@ -348,7 +308,12 @@ impl Run {
 
         // A step that the end of the run has cut short must be able to run again.
         if !has_outcome && self.ending.is_none() && interrupt.is_none() {
-            self.outbox.hold_abandonment(recording::abandonment(name, &step));
+            let abandonment = recording::abandonment(name, &step);
+            if self.is_holding() {
+                self.replay.abandonments.push(abandonment);
+            } else {
+                self.outbox.hold_abandonment(abandonment);
+            }
         }
         if self.ending.is_none() {
             self.backoffs.pending.remove(name);
@@ -356,7 +321,6 @@ impl Run {
 
         self.in_flight.remove(name);
         self.waiting.remove(name);
-        self.unreplayed.remove(name);
         self.note_activity();
     }
 
@@ -398,12 +362,9 @@ impl Run {
                         // A wait can fail on its own before the cluster receives the final run's failure for it.
                         let cause = self.settings.final_run.as_ref().map(|cause| &*cause.reason);
                         self.has_received_final_failure |= step.is_final_failure && error.reason() == cause;
-                        self.catch_up.note_failure(error.reason());
                         self.failed_steps.push(Arc::clone(name));
-                    } else {
-                        self.keep_undone_failures(name);
                     }
-                    self.note_delivery(name, order, &outcome);
+                    self.note_delivery(name, order, outcome.is_ok());
                     return Turn::Return(outcome);
                 }
             }
@@ -465,11 +426,10 @@ impl Run {
 
     /// Returns the attempt's last lease call, given the call for the handler's outcome.
     pub fn conclude(&mut self, outcome: LeaseItem) -> LeaseItem {
-        let is_own_outcome = self.ending.is_none() && outcome.outcome.is_some();
-        let replacement = if is_own_outcome { self.skipped_compensation(&outcome) } else { None };
-        let mut call = self.ending.as_mut().and_then(|ending| ending.call.take()).or(replacement).unwrap_or(outcome);
+        let mut call = self.ending.as_mut().and_then(|ending| ending.call.take()).unwrap_or(outcome);
         if call.fail_reason.is_some() {
             call.failed_steps = mem::take(&mut self.failed_steps);
+            call.undos.extend(mem::take(&mut self.undos.unsent));
         }
         call
     }
@@ -478,9 +438,11 @@ impl Run {
     pub fn advance(&mut self, interrupt: Option<Interrupt>) -> Progress {
         self.offered = None;
         self.receipts.note_idle_handler();
-        self.release_held_steps();
         if self.lacks_slot() {
             return self.await_slot(interrupt);
+        }
+        if let Some(progress) = self.delay_failure() {
+            return progress;
         }
         if self.ending.is_none() && (self.offer_next_outcome() || self.start_queued_steps()) {
             self.note_activity();
@@ -493,15 +455,25 @@ impl Run {
         self.driver.iter().for_each(Waker::wake_by_ref);
     }
 
-    /// A compensation must still run, unless its own code may have used up the job's attempts.
-    fn has_final_failure_for(&self, call: &StepCall) -> bool {
-        let cause = self.settings.final_run.as_ref().filter(|_| !self.has_received_final_failure);
-        let is_wait = call.shape.step_type != StepType::Run;
-        cause.is_some_and(|cause| !(call.options.is_compensation && (is_wait || &*cause.reason == REASON_CANCELED)))
+    /// Lets an open step without an outcome run, wait or receive the cause of the final run.
+    fn start(&mut self, name: Arc<str>, new_wait: Option<StepSpec>) {
+        self.has_left_replay |= self.is_new(&name);
+        let Some(step) = self.open.get_mut(&name) else { return };
+        let is_code = step.shape.step_type == StepType::Run;
+        let retry_due = step.sleep_end.filter(|_| is_code);
+        if step.is_final_failure || (is_code && retry_due.is_none()) {
+            step.phase = Phase::Queued;
+            return self.queued.push(name);
+        }
+        if let Some(due) = retry_due {
+            self.backoffs.pending.insert(Arc::clone(&name), due);
+        } else if let Some(wait) = new_wait.filter(|_| !self.is_recalled) {
+            self.outbox.hold_wait(wait);
+        }
+        self.waiting.insert(name);
     }
 
     fn offer_next_outcome(&mut self) -> bool {
-        self.expire_abandoned_step();
         // A new outcome passes, because a retry can reopen the winner of a race whose loser stays abandoned.
         let held_back = self.abandoned.keys().next().zip(self.last_stored_order).map(|(first, last)| *first..=last);
         let next = self.ready.first_entry().filter(|next| held_back.is_none_or(|orders| !orders.contains(next.key())));

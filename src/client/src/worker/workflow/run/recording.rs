@@ -56,9 +56,7 @@ impl Run {
         self.announce_at = None;
         call.running = Some(self.running_steps());
         self.describe_progress(&mut call);
-
-        let receipt = self.receipt(&call.steps);
-        (call, receipt)
+        (call, self.receipt())
     }
 
     /// Makes the outcomes of a successful `record` call available.
@@ -90,16 +88,18 @@ impl Run {
         self.history.version.clone()
     }
 
-    /// Returns the history, if the next run can rely on it.
-    pub fn take_history(&mut self) -> Option<History> {
-        (!self.receipts.has_withdrawn_waits).then(|| mem::take(&mut self.history))
+    /// Returns the history for the next run.
+    pub fn take_history(&mut self) -> History {
+        mem::take(&mut self.history)
     }
 
     /// Sets the fields that `record` and `suspend` share.
-    pub(super) fn describe_progress(&self, call: &mut LeaseItem) {
+    pub(super) fn describe_progress(&mut self, call: &mut LeaseItem) {
         call.since = self.version();
         call.reached = Some(self.reached.len() as u32);
-        call.compensate_on_cancel = self.compensates_on_cancel;
+        let opened = call.steps.iter().filter(|step| !is_outcome(step)).map(|step| &step.name);
+        call.undos = opened.filter(|name| self.has_new_undo(name)).cloned().collect();
+        call.undos.extend(mem::take(&mut self.undos.unsent));
     }
 
     pub(super) fn list_as_running(&mut self, name: &Arc<str>, retries: Option<u32>) {
@@ -111,11 +111,13 @@ impl Run {
     /// Returns whether the cluster knows all that it must know before these steps start, and tells it otherwise.
     pub(super) fn is_cleared_to_start(&mut self, queued: &[Arc<str>]) -> bool {
         // The cluster grants a final run only to a job that it knows to be a workflow.
-        let is_unknown = self.history.is_empty() && (self.settings.is_last_attempt || self.compensates_on_cancel);
+        let is_unknown = self.history.is_empty() && self.settings.is_last_attempt;
         for name in queued {
             let Some(step) = self.open.get(name).filter(|step| !step.is_final_failure) else { continue };
-            let needs_announcement = is_unknown || self.compensations.contains(name) || step.retries.is_some();
+            let has_new_undo = self.has_new_undo(name);
+            let needs_announcement = is_unknown || has_new_undo || step.retries.is_some();
             if needs_announcement && self.running.insert(Arc::clone(name), step.retries).is_none() {
+                self.undos.unsent.extend(has_new_undo.then(|| Arc::clone(name)));
                 self.outbox.request_call_before_next_step();
             }
         }

@@ -17,19 +17,20 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
-use raftq_api::{StepSpec, StepType};
+use raftq_api::{LeaseItem, StepSpec, StepType};
 
-use super::{ForcedOutcome, Progress, Run};
-use crate::{Failure, Interrupt, worker::workflow::history::StoredStep};
+use super::{ForcedOutcome, Phase, Progress, Run};
+use crate::{
+    Failure, Interrupt,
+    worker::{lease, workflow::history::StoredStep},
+};
 
 /// How long a run keeps its slot for a wait, because a replay costs more than a short delay.
 const LINGER: Duration = Duration::from_secs(1);
 /// Spares short waits the exchange of a slot, and bounds the number of lenders for each slot.
 const LENDING_DELAY: Duration = Duration::from_millis(100);
-const PENDING_WORK_WARNING: &str = "the job was suspended while its handler awaited something other than a step, which \
-    was dropped; move I/O and timers into a step";
-const HIDDEN_WORK_WARNING: &str = "the job was suspended within a combinator such as join_all, which drops any I/O or \
-    timer that a branch awaits outside a step";
+const PENDING_WORK_WARNING: &str = "the job was suspended, which drops any I/O or timer that its handler awaits outside \
+    steps; move I/O and timers into a step";
 
 /// Why the worker's thread polls the cluster for the outcomes of open waits.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -70,15 +71,6 @@ struct CountedWaker {
     driver: Waker,
     /// Work that completes during the probe no longer holds a clone.
     was_woken: AtomicBool,
-}
-
-/// What the handler awaits besides its steps.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum OtherWork {
-    Absent,
-    Pending,
-    /// A combinator hides its branches.
-    Hidden,
 }
 
 /// The period since the latest step call or outcome.
@@ -161,23 +153,49 @@ impl Run {
         if Instant::now() < due && !self.is_stopping && interrupt.is_none() {
             self.wake_at = Some(due);
         } else if self.outbox.fits_in_suspension() {
-            self.suspend(OtherWork::Pending, true, interrupt);
+            self.suspend(true);
         } else {
             self.outbox.release_abandonments();
         }
         self.take_failure().map_or_else(|| self.keep_running(), Progress::Stop)
     }
 
+    /// Holds back a failure, because `try_join!` would drop the other branches. They must first reach their stored steps,
+    /// and running code must end before any undo. The wait is bounded, because a race looks the same.
+    pub(super) fn delay_failure(&mut self) -> Option<Progress> {
+        let next = self.open.get(self.ready.values().next()?)?;
+        if self.ending.is_some() || !matches!(next.phase, Phase::Decided(_, Err(_))) {
+            return None;
+        }
+        let is_busy = if self.replay.is_behind() && !self.has_lost_patience {
+            if self.probe.stage != ProbeStage::WokeAll {
+                return Some(self.widen_probe());
+            }
+            // Probing a large combinator for each of its failures would be quadratic.
+            self.has_lost_patience = self.probe.saw_combinator;
+            self.probe.has_other_work()
+        } else {
+            !self.in_flight.is_empty() && !self.undos.declared.is_empty()
+        };
+        if !is_busy {
+            return None;
+        }
+
+        self.has_lost_patience |= self.has_idled_for(self.settings.pending_work_timeout);
+        self.probe = Probe::default();
+        self.wake_at.is_some().then_some(Progress::Sleep)
+    }
+
     /// Continues with an idle handler for which no outcome is available and no step can start.
     pub(super) fn rest(&mut self, interrupt: Option<Interrupt>) -> Progress {
-        if let Some(progress) = self.expire_abandoned_wait() {
-            return progress;
+        if self.undos.is_collecting && !self.replay.is_behind() && self.ready.is_empty() && self.ending.is_none() {
+            self.end(Failure::suspension(), interrupt);
         }
         if self.ending.is_none() && !self.can_suspend() {
             return self.keep_running();
         }
         if !self.is_aborted {
-            let needs_suspension = self.probe.saw_wait || !self.queued.is_empty();
+            let needs_suspension = self.probe.saw_wait || !self.queued.is_empty() || self.is_stuck();
             match self.probe.stage {
                 ProbeStage::WokeOne | ProbeStage::WokeAll if self.probe.saw_code => return self.keep_running(),
                 ProbeStage::Inactive | ProbeStage::WokeOne => return self.widen_probe(),
@@ -190,18 +208,23 @@ impl Run {
 
     fn can_suspend(&self) -> bool {
         // A queued step is about to start, unless the worker is stopping.
-        let is_blocked = if self.queued.is_empty() { !self.waiting.is_empty() } else { self.is_stopping };
-        is_blocked && self.abandoned.is_empty() && !self.is_holding_for_code()
+        self.is_stuck() || if self.queued.is_empty() { !self.waiting.is_empty() } else { self.is_stopping }
     }
 
-    pub(super) fn widen_probe(&mut self) -> Progress {
+    /// Returns whether only work outside steps can help, such as a timer that wins its race again.
+    fn is_stuck(&self) -> bool {
+        let has_way_out = self.ready.is_empty() && !(self.waiting.is_empty() && self.queued.is_empty());
+        self.undos.is_collecting || !(self.abandoned.is_empty() || has_way_out)
+    }
+
+    fn widen_probe(&mut self) -> Progress {
         self.probe = match self.in_flight.first().filter(|_| self.probe.stage == ProbeStage::Inactive) {
             Some(first) => {
                 self.wake(first);
                 Probe { stage: ProbeStage::WokeOne, ..Probe::default() }
             }
             None => {
-                self.in_flight.iter().chain(&self.waiting).for_each(|name| self.wake(name));
+                self.open.values().for_each(|step| step.waker.wake_by_ref());
                 let counted = self.driver.clone().map(|driver| CountedWaker { driver, was_woken: false.into() });
                 Probe { stage: ProbeStage::WokeAll, waker: counted.map(Arc::new), ..Probe::default() }
             }
@@ -222,54 +245,56 @@ impl Run {
     }
 
     fn suspend_when_due(&mut self, interrupt: Option<Interrupt>) {
-        let other_work = self.probe.other_work();
-        let must_leave = self.is_stopping || interrupt.is_some();
-        if !must_leave
-            && self.catch_up.is_holding()
-            && self.catch_up.is_behind()
-            && (self.awaits_other_work(other_work) || self.resolve_held_steps())
-        {
-            return;
-        }
-
-        let delay = if must_leave { Duration::ZERO } else { self.suspension_delay(other_work) };
         // The result of a `record` call can have the outcome of a wait, and the commit wakes the driver.
         if !self.outbox.fits_in_suspension() {
-            self.outbox.release_abandonments();
+            return self.outbox.release_abandonments();
+        }
+        // A combinator hides what its branches await.
+        let has_other_work = self.probe.has_other_work() || self.probe.saw_combinator;
+        if self.is_stopping || interrupt.is_some() {
+            // The next run repeats whatever this run had no time for.
+            self.suspend(self.is_recalled || !self.queued.is_empty() || self.is_holding() || has_other_work);
             return;
         }
 
-        if delay.is_zero() {
-            self.suspend(other_work, must_leave, interrupt);
-        } else if self.outbox.is_empty() {
-            let since = *self.idleness.since.get_or_insert_with(Instant::now);
-            let due = since + self.fit_in_time_limit(delay, since);
-            self.idleness.is_lingering = other_work != OtherWork::Pending;
-            self.wake_at = Some(due);
-            if due <= Instant::now() {
-                self.suspend(other_work, must_leave, interrupt);
-            } else if other_work == OtherWork::Pending {
+        let delay = self.suspension_delay(has_other_work);
+        if !delay.is_zero() && !self.outbox.is_empty() {
+            return;
+        }
+        self.idleness.is_lingering = !has_other_work;
+        if !self.has_idled_for(delay) {
+            if let Some((since, due)) = self.idleness.since.zip(self.wake_at).filter(|_| has_other_work) {
                 self.lend_slot_at(due.min(since + LENDING_DELAY));
             }
+        } else if self.undos.is_collecting {
+            self.end(Failure::suspension(), interrupt);
+        } else if self.replay.is_behind() {
+            self.require_caught_up(interrupt);
+        } else if self.is_stuck() {
+            let steps = self.abandoned.values().cloned().collect();
+            self.diverge(steps, "the handler still awaits the abandoned step", interrupt);
+        } else {
+            self.idleness.warning = has_other_work.then_some(PENDING_WORK_WARNING);
+            self.suspend(false);
         }
     }
 
-    /// Returns whether work outside steps still has time to lead the handler to a stored step.
-    fn awaits_other_work(&mut self, other_work: OtherWork) -> bool {
-        let patience = match other_work {
-            OtherWork::Absent => return false,
-            OtherWork::Hidden => LINGER,
-            OtherWork::Pending => self.settings.pending_work_timeout,
-        };
-
+    /// Sets the timer if the time has not passed. Waiting must not be the reason why a job exceeds its time limit.
+    fn has_idled_for(&mut self, delay: Duration) -> bool {
         let since = *self.idleness.since.get_or_insert_with(Instant::now);
-        let due = since + self.fit_in_time_limit(patience, since);
-        self.wake_at = Some(due);
-        Instant::now() < due
+        let limit = self.settings.time_limit.zip(self.time_limit_started_at);
+        let time_left = limit.map(|(limit, start)| limit.saturating_sub(since.saturating_duration_since(start)));
+        let due = match self.abandoned.values().next().and_then(|name| self.history.get(name)) {
+            // The winner of a race can take as long as it did in the earlier run.
+            Some(loser) if delay == self.settings.pending_work_timeout => since + delay + loser.duration(),
+            _ => since + time_left.map_or(delay, |left| delay.min(left / 2)),
+        };
+        self.wake_at = Some(due).filter(|due| Instant::now() < *due);
+        self.wake_at.is_none()
     }
 
     fn lend_slot_at(&mut self, due: Instant) {
-        if self.slot != SlotState::Held || !self.in_flight.is_empty() {
+        if self.slot != SlotState::Held || !self.in_flight.is_empty() || !self.abandoned.is_empty() {
             return;
         }
         if due <= Instant::now() {
@@ -279,12 +304,13 @@ impl Run {
         }
     }
 
-    fn suspension_delay(&self, other_work: OtherWork) -> Duration {
-        match other_work {
-            OtherWork::Pending => self.settings.pending_work_timeout,
-            _ if self.idleness.is_contended => Duration::ZERO,
-            OtherWork::Absent if self.has_only_long_sleeps() => Duration::ZERO,
-            OtherWork::Absent | OtherWork::Hidden => LINGER,
+    fn suspension_delay(&self, has_other_work: bool) -> Duration {
+        if has_other_work {
+            self.settings.pending_work_timeout
+        } else if self.is_holding() || self.is_stuck() || self.idleness.is_contended || self.has_only_long_sleeps() {
+            Duration::ZERO
+        } else {
+            LINGER
         }
     }
 
@@ -294,51 +320,22 @@ impl Run {
         waits.all(|wait| wait.sleep_end.is_some_and(|end| end > soon))
     }
 
-    /// Waiting must not be the reason why a job exceeds its time limit.
-    pub(super) fn fit_in_time_limit(&self, delay: Duration, since: Instant) -> Duration {
-        let Some((limit, started_at)) = self.settings.time_limit.zip(self.time_limit_started_at) else { return delay };
-        delay.min(limit.saturating_sub(since.saturating_duration_since(started_at)) / 2)
-    }
-
-    fn suspend(&mut self, other_work: OtherWork, must_leave: bool, interrupt: Option<Interrupt>) {
-        self.end(Failure::suspension(), interrupt);
-        let Some(mut call) = self.ending.as_mut().and_then(|ending| ending.call.take()) else { return };
-        call.steps = self.outbox.take_waits();
+    /// Ends the run, and returns its last call.
+    pub(super) fn suspend(&mut self, resume: bool) -> &mut LeaseItem {
+        let mut call = LeaseItem { steps: self.outbox.take_waits(), resume, ..lease::call("suspend") };
         self.describe_progress(&mut call);
-        self.prepare_suspension_receipt(&call.steps);
-        // The next run repeats whatever this run had no time for.
-        let has_steps_left = !self.queued.is_empty() || self.catch_up.is_holding();
-        call.resume = must_leave && (self.is_recalled || has_steps_left || other_work != OtherWork::Absent);
-
-        self.idleness.warning = match other_work {
-            OtherWork::Pending if !call.resume => Some(PENDING_WORK_WARNING),
-            OtherWork::Hidden if !call.resume => Some(HIDDEN_WORK_WARNING),
-            _ => None,
-        };
-        self.ending = Some(ForcedOutcome { failure: Failure::suspension(), call: Some(call) });
+        self.prepare_suspension_receipt();
+        self.probe = Probe::default();
+        self.wake_driver();
+        self.ending.insert(ForcedOutcome { failure: Failure::suspension(), call: None }).call.insert(call)
     }
 }
 
 impl Probe {
-    pub fn is_complete(&self) -> bool {
-        self.stage == ProbeStage::WokeAll
-    }
-
-    pub fn might_have_other_work(&self) -> bool {
-        self.other_work() != OtherWork::Absent
-    }
-
-    fn other_work(&self) -> OtherWork {
-        let Some(counted) = &self.waker else { return OtherWork::Absent };
+    fn has_other_work(&self) -> bool {
         // The probe has one reference, and a combinator has another.
-        let has_clones = Arc::strong_count(counted) > 1 + usize::from(self.saw_combinator);
-        if has_clones || counted.was_woken.load(Ordering::SeqCst) {
-            OtherWork::Pending
-        } else if self.saw_combinator {
-            OtherWork::Hidden
-        } else {
-            OtherWork::Absent
-        }
+        let known = 1 + usize::from(self.saw_combinator);
+        self.waker.as_ref().is_some_and(|it| Arc::strong_count(it) > known || it.was_woken.load(Ordering::SeqCst))
     }
 }
 
