@@ -122,14 +122,14 @@ fn record_reason_without_attempt_frees_evicted_attempt_space() {
 
     let resources = Some(Free { ram_mb: Some(100), ..Free::default() });
     let worker = WorkerChange::Put { id: "w".into(), info: Json("{}".into()), ttl_ms: 10_000, resources };
-    let policy = PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() };
+    let policy = PolicyChange { hold_impossible: Some(true), ..PolicyChange::default() };
     let pool = PoolChange { size: Some(0), ..PoolChange::default() };
     for command in [Command::Pool(pool), Command::Policy(policy), Command::Worker(worker)] {
         log.run(command);
     }
 
     log.run(Command::Tick { hold_wall: false });
-    assert_eq!(log.status(1), Status::Buried);
+    assert_eq!(log.status(1), Status::Suspended);
     assert_eq!(job(&log).free_bytes() + grown, full + OUTPUT);
 }
 

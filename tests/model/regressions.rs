@@ -12,7 +12,8 @@ use raftq_types::{
 
 use crate::harness::log::{Log, after, cancel, claim, request, spec, success};
 
-/// Regression: until its batch was stored, a deleted job was still visible and could be deleted, kicked or depended on.
+/// Regression: until its batch was stored, a deleted job was still visible and could be deleted, requeued or depended
+/// on.
 #[test]
 fn delete_twice_in_one_entry_returns_not_found() {
     let mut log = Log::new();
@@ -20,8 +21,8 @@ fn delete_twice_in_one_entry_returns_not_found() {
     log.run(cancel(1, CancelHow::Waiting));
 
     let delete = || request(Command::Delete { ids: vec![JobId(1)] });
-    let kick = request(Command::Kick { ids: vec![JobId(1)] });
-    let answers = log.entry(vec![delete(), delete(), kick]);
+    let requeue = request(Command::Requeue { ids: vec![JobId(1)] });
+    let answers = log.entry(vec![delete(), delete(), requeue]);
 
     assert_eq!(answers[1], CommandResponse::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
     assert_eq!(answers[2], CommandResponse::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
@@ -125,18 +126,18 @@ fn submit_depending_on_duplicate_of_rejected_job_is_rejected() {
 
 /// Regression: the job ran although its dependency had never succeeded.
 #[test]
-fn kick_after_dependency_deleted_is_rejected() {
+fn requeue_after_dependency_deleted_is_rejected() {
     let mut log = Log::new();
     log.submit(vec![spec()]);
     log.run(cancel(1, CancelHow::Waiting));
     log.submit(vec![after(JobRef::Id(JobId(1)))]);
     log.run(Command::Delete { ids: vec![JobId(1)] });
 
-    let CommandResponse::Jobs(kicked) = log.run(Command::Kick { ids: vec![JobId(2)] }) else {
+    let CommandResponse::Jobs(requeued) = log.run(Command::Requeue { ids: vec![JobId(2)] }) else {
         panic!("jobs are answered")
     };
 
-    assert_eq!(kicked[0].as_ref().map_err(Refusal::code), Err("conflict"));
+    assert_eq!(requeued[0].as_ref().map_err(Refusal::code), Err("conflict"));
     assert_eq!(log.status(2), Status::Canceled);
     log.pair.check_memory().unwrap_or_else(|error| panic!("{error}"));
 }

@@ -152,8 +152,8 @@ type Coverage = BTreeMap<(&'static str, &'static str), u32>;
 fn note(coverage: &mut Coverage, command: &Command, answer: &CommandResponse) {
     let verb = match command {
         Command::Cancel { .. } => "cancel",
-        Command::Kick { .. } => "kick",
-        Command::Bury { .. } => "bury",
+        Command::Requeue { .. } => "kick",
+        Command::Hold { .. } => "bury",
         Command::Priority { .. } => "priority",
         Command::Archive { .. } => "archive",
         Command::Delete { .. } => "delete",

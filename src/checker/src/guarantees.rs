@@ -147,10 +147,10 @@ fn p04_canceled_jobs_never_start(observations: &Observations) -> CheckResult {
     for (id, calls) in &observations.jobs {
         let canceled = calls.iter().filter(|timed| timed.call.operation == Operation::Cancel);
         for cancel in canceled.filter(|timed| timed.call.outcome == Some(CallOutcome::Done)) {
-            let kicked =
-                calls.iter().any(|timed| timed.call.operation == Operation::Kick && timed.ended > cancel.begun);
+            let requeued =
+                calls.iter().any(|timed| timed.call.operation == Operation::Requeue && timed.ended > cancel.begun);
             let started = |timed: &TimedCall<JobCall>| matches!(timed.call.operation, Operation::Grant(_));
-            if !kicked && calls.iter().any(|timed| started(timed) && timed.begun > cancel.ended) {
+            if !requeued && calls.iter().any(|timed| started(timed) && timed.begun > cancel.ended) {
                 return Err(format!("job {id} was canceled and started: {calls:?}"));
             }
         }

@@ -73,8 +73,8 @@ pub enum Operation {
     End(LeaseId, FinishKind),
     /// Cancels the job unless it is running.
     Cancel,
-    Kick,
-    Bury,
+    Requeue,
+    Hold,
     Delete,
     /// Writes a mark that is unique to this edit into the spec.
     Edit(u64),
@@ -87,7 +87,7 @@ pub enum Operation {
 pub enum FinishKind {
     Success,
     Release,
-    Bury,
+    GiveUp,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -170,15 +170,15 @@ enum JobPhase {
     Absent,
     Waiting,
     Held(LeaseId),
-    Buried(BuryCause),
+    Suspended(SuspensionCause),
     Success,
     Canceled,
     Deleted,
 }
 
-/// Why a job is buried.
+/// Why a job is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum BuryCause {
+enum SuspensionCause {
     Failed,
     OnHold,
 }
@@ -192,7 +192,7 @@ impl JobModel {
 
     /// Returns the next state and the expected outcome, or `None` if the operation is impossible in this state.
     fn apply(&self, operation: Operation) -> Option<(Self, CallOutcome)> {
-        use JobPhase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
+        use JobPhase::{Absent, Canceled, Deleted, Held, Success, Suspended, Waiting};
         let to = |phase| Some((Self { phase, ..*self }, CallOutcome::Done));
         let same = |outcome| Some((*self, outcome));
 
@@ -200,28 +200,30 @@ impl JobModel {
             (Operation::Read, phase) => same(CallOutcome::Is(phase.status())),
             (Operation::Submit, Absent) => to(Waiting),
             (Operation::Grant(lease), Waiting) => to(Held(lease)),
-            (Operation::FindMark(mark), Waiting | Held(_) | Buried(_)) if mark == self.mark => same(CallOutcome::Done),
+            (Operation::FindMark(mark), Waiting | Held(_) | Suspended(_)) if mark == self.mark => {
+                same(CallOutcome::Done)
+            }
             (Operation::Submit | Operation::Grant(_) | Operation::FindMark(_), _) => None,
             (Operation::Touch(lease), Held(current_lease)) if lease == current_lease => same(CallOutcome::Done),
             (Operation::End(lease, kind), Held(current_lease)) if lease == current_lease => {
                 Some((Self { phase: kind.phase(), last: Some((lease, kind)), ..*self }, CallOutcome::Done))
             }
             (Operation::End(lease, kind), _) if self.last == Some((lease, kind)) => same(CallOutcome::Done),
-            (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
-            (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
-            (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),
-            (Operation::Bury, Waiting | Buried(BuryCause::Failed)) => to(Buried(BuryCause::OnHold)),
-            (Operation::Bury, Buried(BuryCause::OnHold)) => same(CallOutcome::Same),
-            (Operation::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, CallOutcome::Done)),
-            (Operation::Delete, Waiting | Buried(_) | Success | Canceled) => {
+            (Operation::Cancel, Waiting | Suspended(_)) => to(Canceled),
+            (Operation::Requeue, Suspended(_) | Canceled) => to(Waiting),
+            (Operation::Requeue, Waiting | Held(_) | Success) => same(CallOutcome::Same),
+            (Operation::Hold, Waiting | Suspended(SuspensionCause::Failed)) => to(Suspended(SuspensionCause::OnHold)),
+            (Operation::Hold, Suspended(SuspensionCause::OnHold)) => same(CallOutcome::Same),
+            (Operation::Edit(mark), Waiting | Suspended(_)) => Some((Self { mark, ..*self }, CallOutcome::Done)),
+            (Operation::Delete, Waiting | Suspended(_) | Success | Canceled) => {
                 Some((Self { phase: Deleted, ..Self::default() }, CallOutcome::Done))
             }
             (
                 Operation::Touch(_)
                 | Operation::End(..)
                 | Operation::Cancel
-                | Operation::Kick
-                | Operation::Bury
+                | Operation::Requeue
+                | Operation::Hold
                 | Operation::Delete
                 | Operation::Edit(_),
                 _,
@@ -235,7 +237,7 @@ impl FinishKind {
         match self {
             Self::Success => JobPhase::Success,
             Self::Release => JobPhase::Waiting,
-            Self::Bury => JobPhase::Buried(BuryCause::Failed),
+            Self::GiveUp => JobPhase::Suspended(SuspensionCause::Failed),
         }
     }
 }
@@ -246,7 +248,7 @@ impl JobPhase {
             Self::Absent | Self::Deleted => None,
             Self::Waiting => Some(Status::Queued),
             Self::Held(_) => Some(Status::Running),
-            Self::Buried(_) => Some(Status::Buried),
+            Self::Suspended(_) => Some(Status::Suspended),
             Self::Success => Some(Status::Success),
             Self::Canceled => Some(Status::Canceled),
         }
@@ -260,19 +262,19 @@ mod tests {
         *,
     };
 
-    /// Returns whether two buries of a job buried for `cause` can have these outcomes.
-    fn are_bury_outcomes_possible(cause: BuryCause, outcomes: [CallOutcome; 2]) -> bool {
-        let bury = |outcome| JobCall { operation: Operation::Bury, outcome: Some(outcome) };
-        let job = JobModel { phase: JobPhase::Buried(cause), ..JobModel::default() };
-        outcomes.into_iter().try_fold(job, |job, outcome| job.step(&bury(outcome))).is_some()
+    /// Returns whether two holds of a job suspended for `cause` can have these outcomes.
+    fn are_hold_outcomes_possible(cause: SuspensionCause, outcomes: [CallOutcome; 2]) -> bool {
+        let hold = |outcome| JobCall { operation: Operation::Hold, outcome: Some(outcome) };
+        let job = JobModel { phase: JobPhase::Suspended(cause), ..JobModel::default() };
+        outcomes.into_iter().try_fold(job, |job, outcome| job.step(&hold(outcome))).is_some()
     }
 
     #[test]
-    fn bury_changes_failed_job_once_and_buried_job_never() {
-        assert!(are_bury_outcomes_possible(BuryCause::Failed, [Done, Same]));
-        assert!(!are_bury_outcomes_possible(BuryCause::Failed, [Same, Same]));
-        assert!(!are_bury_outcomes_possible(BuryCause::Failed, [Done, Done]));
-        assert!(are_bury_outcomes_possible(BuryCause::OnHold, [Same, Same]));
-        assert!(!are_bury_outcomes_possible(BuryCause::OnHold, [Done, Same]));
+    fn hold_changes_failed_job_once_and_suspended_job_never() {
+        assert!(are_hold_outcomes_possible(SuspensionCause::Failed, [Done, Same]));
+        assert!(!are_hold_outcomes_possible(SuspensionCause::Failed, [Same, Same]));
+        assert!(!are_hold_outcomes_possible(SuspensionCause::Failed, [Done, Done]));
+        assert!(are_hold_outcomes_possible(SuspensionCause::OnHold, [Same, Same]));
+        assert!(!are_hold_outcomes_possible(SuspensionCause::OnHold, [Done, Same]));
     }
 }

@@ -11,7 +11,7 @@ use raftq_types::{
 use super::{
     CallOutcome::{self, Done, Is, Refused, Same},
     DrainOperation, FinishKind, NEVER_COMPLETED, Observations,
-    Operation::{self, Bury, Cancel, Delete, Edit, End, FindMark, Grant, Kick, Read, Submit},
+    Operation::{self, Cancel, Delete, Edit, End, FindMark, Grant, Hold, Read, Requeue, Submit},
     ResponseTime, check_guarantees,
 };
 
@@ -59,7 +59,7 @@ fn history_that_violates_guarantee_is_detected() {
             }),
         ),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Read, Is(Some(Status::Queued)))])),
-        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury, Done)])),
+        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Hold, Done)])),
         ("P6", one_job(&[(Submit, Done), (Edit(1), Done), (Edit(2), Done), (FindMark(1), Done)])),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Edit(1), Done)])),
         (
@@ -100,10 +100,10 @@ fn normal_job_lifecycle_has_no_violations() {
         (Submit, Done),
         (GRANT, Done),
         (Cancel, Refused),
-        (End(LeaseId(5), FinishKind::Bury), Done),
+        (End(LeaseId(5), FinishKind::GiveUp), Done),
         (Edit(1), Done),
-        (Kick, Done),
-        (Kick, Same),
+        (Requeue, Done),
+        (Requeue, Same),
         (Grant(LeaseId(6)), Done),
         (Edit(2), Refused),
         (FindMark(1), Done),

@@ -6,7 +6,7 @@
 //!                │          ▲ ▲ │ release, expiry │                │  │
 //!                │ delay    │ │ └◄────────────────┴────────────────┘  │ failure
 //!                ▼          │ │                        lost: again    ▼
-//!             delayed ──────┘ └── kick ── buried ◄───────────── error or retry (delayed)
+//!             delayed ──────┘ └─ requeue ─ suspended ◄───────── error or retry (delayed)
 //!             blocked ──► queued when its dependencies have finished
 //! ```
 //!

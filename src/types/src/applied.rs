@@ -183,7 +183,7 @@ pub struct JobBrief {
     pub id: JobId,
     pub status: Status,
     pub version: Index,
-    /// False if the command had no effect, such as a second kick or a second archive.
+    /// False if the command had no effect, such as a second requeue or a second archive.
     pub changed: bool,
 }
 
@@ -229,7 +229,7 @@ pub enum Effect {
         job: JobId,
         queue: Arc<str>,
     },
-    /// The job's last attempt failed, and the job was buried or finished with an error. The reason is an element of
+    /// The job's last attempt failed, and the job was suspended or finished with an error. The reason is an element of
     /// [`crate::fail_reason::TERMINAL_REASONS`].
     GivenUp {
         job: JobId,

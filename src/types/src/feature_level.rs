@@ -60,7 +60,7 @@ rules! {
         submit_once,
         /// A job can depend on a group. Only members submitted under this rule are considered.
         group_dependencies,
-        /// Each job counts its releases, buries and kicks.
+        /// Each job counts its releases, suspensions and requeues.
         job_counts,
         /// The pool runs commands that specify a user.
         pool_runs_exec_as,
@@ -88,11 +88,11 @@ rules! {
     7 => {
         /// A job's failure hook is authorized as the job's submitter.
         failure_hooks_run_as_submitter,
-        /// A rejected kick, edit or claim by ID does not mention jobs that the token cannot see.
+        /// A rejected requeue, edit or claim by ID does not mention jobs that the token cannot see.
         rejections_hide_invisible_jobs,
-        /// Jobs that are kicked together run in dependency order. Archived jobs can be kicked.
+        /// Jobs that are requeued together run in dependency order. Archived jobs can be requeued.
         retry_in_dependency_order,
-        /// A job that a user buried is on hold, which is distinct from having failed.
+        /// A job that a user suspended is on hold, which is distinct from having failed.
         holds,
         /// A job that a machine could not start is offered to other workers.
         start_failures_try_other_workers,
@@ -118,8 +118,8 @@ rules! {
         delayed_jobs_fail_early,
         /// A priority change also applies to running ops.
         priority_applies_to_running_ops,
-        /// A job that depends on a failure runs once its dependency is buried.
-        burial_meets_failure_dependencies,
+        /// A job that depends on a failure runs once its dependency is suspended.
+        live_failures_meet_dependencies,
         /// When a job is skipped because its key has succeeded, the successful job joins its groups.
         skipped_jobs_merge_groups,
     }
@@ -146,7 +146,7 @@ rules! {
         unused_groups_are_evicted,
         /// A token cannot define work that runs as a user with access to more queues than the token.
         authors_must_cover_scope,
-        /// Resubmitting a list does not kick a lost job that must not run twice.
+        /// Resubmitting a list does not requeue a lost job that must not run twice.
         resubmission_skips_lost_jobs,
         /// Learned usage is not rounded up beyond the largest worker ([`crate::needs`]).
         learned_needs_have_ceiling,
@@ -156,7 +156,7 @@ rules! {
         single_use_keys,
         /// Resubmitting a list skips a job that must not run twice, even if the loss finished the job.
         resubmission_skips_finished_lost_jobs,
-        /// A finished job that never ran retains its start time when kicked.
+        /// A finished job that never ran retains its start time when requeued.
         revival_keeps_start_time,
         /// A failed job can be put on hold.
         failed_jobs_can_be_held,
@@ -164,7 +164,7 @@ rules! {
         repeated_needs_reset_floors,
     }
     10 => {
-        /// Resubmitting a list updates, replaces and submits its jobs in one step. A replaced job cannot be kicked.
+        /// Resubmitting a list updates, replaces and submits its jobs in one step. A replaced job cannot be requeued.
         list_replacement,
         /// A pool is marked unhealthy even if no worker takes its jobs, and is then not throttled.
         lone_pool_can_be_unhealthy,

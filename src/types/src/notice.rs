@@ -1,6 +1,6 @@
 //! Notices: failures whose hook has not been submitted yet.
 //!
-//! The state machine stores a notice when a failure hook applies to a job that is buried or fails, or to a scheduled
+//! The state machine stores a notice when a failure hook applies to a job that is suspended or fails, or to a scheduled
 //! run that does not submit a job. The leader turns each notice into a job that runs the hook, and the entry that
 //! submits this job removes the notice. Each failure is therefore reported once, regardless of leader changes.
 
@@ -23,7 +23,7 @@ pub struct NoticeId {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum FailureNotice {
-    /// The job was buried or finished with an error.
+    /// The job was suspended or finished with an error.
     Job(JobId),
     /// The schedule did not submit a job for this occurrence.
     Slot {

@@ -31,13 +31,13 @@ pub struct ClusterPolicy {
     pub live_jobs_max: u64,
     pub archive_after_ms: Option<u64>,
     pub delete_after_ms: Option<u64>,
-    pub bury_impossible: bool,
+    pub hold_impossible: bool,
     /// `None` until an operator sets a value. Use [`Self::longest_limit_delay_ms`].
     pub limit_delay_max_ms: Option<u64>,
 }
 
 extended_layout!(ClusterPolicy {
-    live_jobs_max, [archive_after_ms], delete_after_ms, bury_impossible
+    live_jobs_max, [archive_after_ms], delete_after_ms, hold_impossible
 } adds { limit_delay_max_ms });
 
 impl ClusterPolicy {
@@ -57,7 +57,7 @@ impl Default for ClusterPolicy {
             live_jobs_max: LIVE_JOBS_MAX_DEFAULT,
             archive_after_ms: Some(ARCHIVE_AFTER_MS_DEFAULT),
             delete_after_ms: None,
-            bury_impossible: false,
+            hold_impossible: false,
             limit_delay_max_ms: None,
         }
     }

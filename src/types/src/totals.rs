@@ -43,7 +43,7 @@ impl Ends {
             Status::Queued
             | Status::Delayed
             | Status::Blocked
-            | Status::Buried
+            | Status::Suspended
             | Status::Reserved
             | Status::Running
             | Status::Canceling => panic!("a job that has ended is final"),

@@ -307,8 +307,8 @@ fn history(session: &Session) -> Vec<u64> {
 
     let failed = session.submit(&json!({"shell": "echo why; exit 3", "on_failure": "error"}));
     session.wait_status(failed, "error");
-    let buried = session.submit(&json!({"argv": ["false"]}));
-    session.wait_status(buried, "buried");
+    let suspended = session.submit(&json!({"argv": ["false"]}));
+    session.wait_status(suspended, "buried");
     let canceled = session.submit(&session.task(1));
     session.verb(canceled, "cancel", json!({}));
 
@@ -317,7 +317,7 @@ fn history(session: &Session) -> Vec<u64> {
         session.submit(&session.task_with(2, json!({"priority": -3, "unique": "once", "meta": {"kept": true}})));
     let blocked = session.submit(&json!({"queue": "q", "ops": [{"kind": "task", "depends": [[waiting, []]]}]}));
     session.submit(&json!({"queue": "held", "ops": [{"kind": "task"}]}));
-    vec![done, archived, failed, buried, canceled, delayed, waiting, blocked]
+    vec![done, archived, failed, suspended, canceled, delayed, waiting, blocked]
 }
 
 /// Returns everything that the API shows for a job, except why and until when the job waits. A restore pauses all

@@ -155,7 +155,7 @@ fn idle_worker_on_exit_reports_delayed_jobs() {
 }
 
 #[test]
-fn why_reports_buried_dependency() {
+fn why_reports_suspended_dependency() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let blocker = session.submit(&session.task(1));
@@ -185,9 +185,9 @@ fn retry_reports_skipped_jobs() {
         "skipped 2 jobs that finished as failed or canceled; to retry them too, add --state failed,canceled",
     );
 
-    let kicked = raftq(&cluster, &["retry", "-g", "night", "--state", "failed,canceled"]);
-    assert_eq!(kicked.stdout.lines().next(), Some("matched\t2"));
-    assert_eq!(kicked.stderr, "");
+    let requeued = raftq(&cluster, &["retry", "-g", "night", "--state", "failed,canceled"]);
+    assert_eq!(requeued.stdout.lines().next(), Some("matched\t2"));
+    assert_eq!(requeued.stderr, "");
 }
 
 #[test]

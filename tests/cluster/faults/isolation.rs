@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Call, Client, Cluster, Fault, Node, SETTLE, Session, eventually, stays};
 
-/// A command in the pool that runs until the test releases it. An interruption would bury its job.
+/// A command in the pool that runs until the test releases it. An interruption would suspend its job.
 struct LongCommand<'a> {
     cluster: &'a Cluster,
     id: u64,

@@ -21,7 +21,7 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
     let success = session.submit(&session.task(2));
     session.succeed(&session.take(), json!({"kept": true}));
     session.succeed(&session.take(), json!(null));
-    let buried = session.submit(&session.task(1));
+    let suspended = session.submit(&session.task(1));
     session.fail(&session.take(), "exit_nonzero");
     let running = session.submit(&session.task(1));
     let grant = session.claim_with(json!({"start": true, "lease_ms": 60_000})).remove(0);
@@ -29,7 +29,7 @@ fn restart_after_crash_of_all_nodes_preserves_state() {
     let waiting = session.claim().expect("the reserved one");
     let delayed = session.submit(&session.task_with(1, json!({"delay_ms": 3_600_000})));
     let queued = session.submit(&session.task_with(1, json!({"priority": -3, "name": "kept"})));
-    let ids = [success, buried, running, reserved, delayed, queued];
+    let ids = [success, suspended, running, reserved, delayed, queued];
 
     // The cluster clock stops while there is no leader. The wall-clock times `ready_at`, `until` and `heard_at`
     // therefore shift by the duration of the outage.

@@ -1,4 +1,4 @@
-//! Failure, retry, bury.
+//! Failures and retries.
 
 use std::{
     fs::{self, Permissions},
@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Process, Session, eventually, scenario};
 const KILL_THE_WORKER: &str = "kill -9 $(sed -n 's/^PPid:[[:space:]]*//p' /proc/$PPID/status)";
 
 #[test]
-fn failure_after_last_retry_buries_job_until_kicked() {
+fn failure_after_last_retry_suspends_job_until_requeued() {
     scenario(|session| {
         let backoff = json!({"base_ms": 100, "cap_ms": 200});
         let id = session.submit(&session.task_with(1, json!({"retries": 2, "backoff": backoff})));
@@ -66,7 +66,7 @@ fn release_of_running_job_uses_no_retry() {
 }
 
 #[test]
-fn failure_with_permanent_exit_code_buries_without_retry() {
+fn failure_with_permanent_exit_code_suspends_without_retry() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
 
@@ -87,7 +87,7 @@ fn failure_with_permanent_exit_code_buries_without_retry() {
 }
 
 #[test]
-fn start_in_missing_directory_buries_without_an_attempt() {
+fn start_in_missing_directory_suspends_without_an_attempt() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let missing = cluster.directory().join("missing");
@@ -128,7 +128,7 @@ fn job_with_missing_program_runs_on_another_worker() {
 }
 
 #[test]
-fn worker_loss_beyond_limit_buries_job() {
+fn worker_loss_beyond_limit_suspends_job() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let crashing = session.submit(&session.task_with(1, json!({"lost_limit": 3, "retries": 7})));
@@ -153,7 +153,7 @@ fn worker_loss_beyond_limit_buries_job() {
 }
 
 #[test]
-fn command_that_kills_leader_is_buried_and_others_finish() {
+fn command_that_kills_leader_is_suspended_and_others_finish() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     let runs = cluster.directory().join("runs");
@@ -179,7 +179,7 @@ fn command_that_kills_leader_is_buried_and_others_finish() {
 }
 
 #[test]
-fn command_that_kills_its_remote_worker_each_time_is_buried() {
+fn command_that_kills_its_remote_worker_each_time_is_suspended() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "remote");
     let crashing =

@@ -10,7 +10,7 @@ fn is_gone(session: &Session, id: u64) -> bool {
     session.get(&format!("/v1/jobs/{id}")).code() == "not_found"
 }
 
-/// Claims the given jobs, even if they are delayed, buried or paused.
+/// Claims the given jobs, even if they are delayed, suspended or paused.
 fn claim_any(session: &Session, ids: &[u64]) -> Vec<Value> {
     let claim = json!({"worker": {"id": "tester"}, "ids": ids, "any_state": true, "start": true});
     session.post("/v1/claim", &claim).ok()["jobs"].as_array().expect("an answer for each").clone()
@@ -35,7 +35,7 @@ fn finish_with_remove_deletes_the_job_once_its_dependent_has_ended() {
 }
 
 #[test]
-fn release_and_bury_set_the_priority_and_are_counted() {
+fn release_and_give_up_set_the_priority_and_are_counted() {
     scenario(|session| {
         let ids = session.submit_each(&vec![session.task(1); 2]);
 

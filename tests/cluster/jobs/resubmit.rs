@@ -205,9 +205,9 @@ fn resubmit_fixed_line_makes_dependents_wait_for_new_job() {
         assert!(!printed.contains("kick"), "{printed}");
     }
     // Simulate a user who retries every unsuccessful job.
-    let kicked = bash(&cluster, "raftq retry 1-6 2>&1");
-    assert_eq!(kicked.code, 1, "{}", kicked.stdout);
-    assert!(kicked.stdout.contains("job 5 has replaced this job"), "{}", kicked.stdout);
+    let requeued = bash(&cluster, "raftq retry 1-6 2>&1");
+    assert_eq!(requeued.code, 1, "{}", requeued.stdout);
+    assert!(requeued.stdout.contains("job 5 has replaced this job"), "{}", requeued.stdout);
     assert_eq!(bash(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
 }
 
@@ -249,10 +249,10 @@ fn retry_large_group_skips_jobs_on_hold() {
     let cluster = Cluster::of_one();
     let submit_held =
         "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq hold -g big >&2";
-    let kick = "raftq retry -g big --state failed >&2; raftq list -q hold --state waiting | wc -l";
-    let line = format!("{submit_held}; raftq submit -g big --wait -- false >&2; {submit_held}; {kick}");
+    let requeue = "raftq retry -g big --state failed >&2; raftq list -q hold --state waiting | wc -l";
+    let line = format!("{submit_held}; raftq submit -g big --wait -- false >&2; {submit_held}; {requeue}");
     assert_eq!(bash(&cluster, &line).stdout, "0\n");
-    let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {kick}");
+    let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {requeue}");
     assert_eq!(bash(&cluster, &nothing_else).stdout, "0\n");
 }
 
@@ -348,10 +348,11 @@ fn retry_chain_preserves_delay_of_dependent_job() {
     let cluster = Cluster::of_one();
     let chain =
         "raftq submit -g g --on-failure finish -- test -e ok; raftq submit -g g --delay 1d -d 1:success -- true";
-    let kick =
+    let requeue =
         "raftq wait 1 2 >&2; touch ok; raftq retry -g g --state failed >&2; raftq wait 1 >&2; raftq retry -g g >&2";
-    let line =
-        format!("{chain}; {kick}; raftq list -o status; raftq retry 2 >&2; raftq wait 2 >&2; raftq list 2 -o status");
+    let line = format!(
+        "{chain}; {requeue}; raftq list -o status; raftq retry 2 >&2; raftq wait 2 >&2; raftq list 2 -o status"
+    );
     assert_eq!(bash(&cluster, &line).stdout, "1\n2\nsuccess\ndelayed\nsuccess\n");
 }
 

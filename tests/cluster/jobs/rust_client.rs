@@ -36,9 +36,9 @@ async fn final_status(job: &JobHandle<()>) -> JobStatus {
 async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>> {
     let finished = client.submit(Step::Fail).group("album").on_failure(OnFailure::Error).await?;
     let after_group = client.submit(Step::Succeed).after_group_outcome("album", GroupOutcome::ANY).await?;
-    let buried = client.submit(Step::Fail).await?;
+    let suspended = client.submit(Step::Fail).await?;
     let accept = FinalStatuses { error: true, ..FinalStatuses::default() };
-    let on_error = Depends { on: JobRef::Id(buried.id()), accept };
+    let on_error = Depends { on: JobRef::Id(suspended.id()), accept };
     let cleanup = client.submit(Step::Succeed).customize(|spec| spec.depends.push(on_error)).await?;
     let canceled = client.submit(Step::Succeed).delay(HOUR).await?;
     let after_canceled = client.submit(Step::Succeed).after(canceled.id()).await?;
@@ -52,7 +52,7 @@ async fn run_failure_scenarios(client: Client) -> anyhow::Result<Vec<JobStatus>>
     });
     let mut statuses = Vec::new();
     let collect = async {
-        for job in [finished, after_group, buried, cleanup, after_canceled, snoozed_once] {
+        for job in [finished, after_group, suspended, cleanup, after_canceled, snoozed_once] {
             statuses.push(final_status(&job).await);
         }
     };

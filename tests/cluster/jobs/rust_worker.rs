@@ -36,8 +36,8 @@ async fn handler_with_each_failure_sets_matching_status() {
     drain(&node, &worker).await;
 
     let delayed = JobStatus::Delayed;
-    let buried = JobStatus::Buried;
-    assert_eq!(statuses(&node).await, [delayed, buried, delayed, buried, JobStatus::Success]);
+    let suspended = JobStatus::Buried;
+    assert_eq!(statuses(&node).await, [delayed, suspended, delayed, suspended, JobStatus::Success]);
     assert_eq!(failure_of(&jobs[1]).await.to_string(), "job 2 did not succeed (failed): hopeless");
     assert_eq!(failure_of(&jobs[3]).await.reason.as_deref(), Some("panic"));
 }

@@ -131,7 +131,7 @@ fn sigterm_to_worker_and_commands_reruns_jobs() {
 }
 
 #[test]
-fn stalls_of_a_busy_leader_bury_no_job() {
+fn stalls_of_a_busy_leader_fail_no_job() {
     let cluster = Cluster::builder().pool_size(8).start();
     let session = Session::new(&cluster, "q");
     let specs = vec![json!({"argv": ["sleep", "0.02"]}); 500];

@@ -301,8 +301,8 @@ impl Run {
         let ids = vec![JobId(self.random.random_range(0..=self.replica.state.counters().last_job.0))];
         self.replica.run(match self.random.random_range(0..4) {
             0 => Command::Cancel { ids, how: CancelHow::Waiting, reason: None },
-            1 => Command::Bury { ids, reason: None },
-            2 => Command::Kick { ids },
+            1 => Command::Hold { ids, reason: None },
+            2 => Command::Requeue { ids },
             _ => Command::Priority { ids, priority: Priority(self.random.random_range(-2..3)) },
         });
     }

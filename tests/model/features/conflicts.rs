@@ -96,7 +96,7 @@ fn retry_failed_job_after_its_replacement_succeeded_is_rejected() {
     let (mut replica, old) = with_holder(Holder::Failed);
     let new = replica.submit(Spec { when: StartTime::Now, ..resubmission(OnConflict::Replace) });
     replica.run_to_success(new);
-    let response = replica.run(Command::Kick { ids: vec![old] });
+    let response = replica.run(Command::Requeue { ids: vec![old] });
     assert!(matches!(&response, CommandResponse::Jobs(results) if results[0].is_err()), "{response:?}");
     assert!(replica.job(old).has_failed());
 }
@@ -118,7 +118,7 @@ fn atomic_submission_with_impossible_replacement_creates_nothing() {
 fn resubmit_job_on_hold_never_lifts_the_hold() {
     for policy in [OnConflict::Keep, OnConflict::RetryFailed, OnConflict::SkipSucceeded, OnConflict::Replace] {
         let (mut replica, id) = with_holder(Holder::Waiting);
-        replica.accept(Command::Bury { ids: vec![id], reason: None });
+        replica.accept(Command::Hold { ids: vec![id], reason: None });
         assert_eq!(replica.submit(resubmission(policy)), id);
         assert!(replica.job(id).is_on_hold(), "{policy:?}");
     }
@@ -147,10 +147,10 @@ fn resubmit_list_with_delay_applies_delay_to_failed_job() {
 fn hold_and_unhold_delayed_job_preserves_start_time() {
     let mut replica = Replica::new();
     let id = replica.submit(Spec { when: StartTime::Delay(DELAY_MS), ..spec() });
-    replica.accept(Command::Bury { ids: vec![id], reason: None });
+    replica.accept(Command::Hold { ids: vec![id], reason: None });
     replica.advance(1_000);
     replica.reload();
-    replica.accept(Command::Kick { ids: vec![id] });
+    replica.accept(Command::Requeue { ids: vec![id] });
     assert_starts_after(&mut replica, id, DELAY_MS - 1_000);
 }
 
@@ -183,11 +183,11 @@ fn submit_until_start_with_dependent_waits_for_the_new_job() {
 }
 
 #[test]
-fn kick_job_canceled_with_the_wording_of_a_replacement_succeeds() {
+fn requeue_job_canceled_with_the_wording_of_a_replacement_succeeds() {
     let (mut replica, id) = with_holder(Holder::Waiting);
     let reason = Some("its list was given again, and job 7 is newer".into());
     replica.accept(Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason });
-    replica.accept(Command::Kick { ids: vec![id] });
+    replica.accept(Command::Requeue { ids: vec![id] });
     assert_eq!(replica.status(id), Status::Queued);
 }
 
@@ -207,7 +207,7 @@ fn resubmit_list_with_changed_dependency_stores_replacement() {
     let new = submit_list("corrected");
     assert_eq!(replica.job(old).extras().replaced_by, Some(new));
 
-    replica.run(Command::Kick { ids: vec![old] });
+    replica.run(Command::Requeue { ids: vec![old] });
     assert_eq!(replica.status(old), Status::Canceled);
 }
 

@@ -58,7 +58,7 @@ fn upgrade_with_more_finished_jobs_than_one_tick_counts_each_job_once() {
     replica.run(Command::Tick { hold_wall: false });
 
     // Change jobs on both sides of the position that the first tick has reached.
-    replica.accept(Command::Kick { ids: vec![JobId(1), JobId(JOBS)] });
+    replica.accept(Command::Requeue { ids: vec![JobId(1), JobId(JOBS)] });
     replica.accept(Command::Delete { ids: vec![JobId(2), JobId(JOBS - 1)] });
     replica.accept(Command::Archive { ids: vec![JobId(3)] });
     replica.run_to_success(JobId(JOBS));
@@ -110,9 +110,9 @@ fn scan(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {
             Status::Delayed => &mut counts.delayed,
             Status::Blocked => &mut counts.blocked,
             Status::Reserved | Status::Running | Status::Canceling => &mut counts.running,
-            Status::Buried if job.awaits_retry() => &mut counts.failed,
-            Status::Buried if job.is_on_hold() => &mut counts.on_hold,
-            Status::Buried => &mut counts.unschedulable,
+            Status::Suspended if job.awaits_retry() => &mut counts.failed,
+            Status::Suspended if job.is_on_hold() => &mut counts.on_hold,
+            Status::Suspended => &mut counts.unschedulable,
             Status::Success => &mut counts.succeeded,
             Status::Error => &mut counts.errors,
             Status::Canceled => &mut counts.canceled,
@@ -137,8 +137,8 @@ fn step(replica: &mut Replica, random: &mut StdRng) {
         5 | 6 => return drop(replica.take(2)),
         7..11 => return end_lease(replica, random),
         11 => Command::Cancel { ids, how: CancelHow::Kill, reason: None },
-        12 | 13 => Command::Kick { ids },
-        14 => Command::Bury { ids, reason: None },
+        12 | 13 => Command::Requeue { ids },
+        14 => Command::Hold { ids, reason: None },
         // The upgrade does not read the archive.
         15 if replica.rules().group_outcomes && replica.next_tick() != Some(replica.now()) => Command::Archive { ids },
         16 => Command::Delete { ids },
@@ -168,7 +168,7 @@ fn random_spec(replica: &Replica, random: &mut StdRng) -> Arc<Spec> {
     spec.when = pick(random, &[StartTime::Now, StartTime::Now, StartTime::Delay(500)]);
     spec.unique = random.random_bool(0.4).then(|| format!("key{}", random.random_range(0..6)).into());
     spec.policy.retries = random.random_range(0..2);
-    spec.policy.on_failure = pick(random, &[FailureRule::Bury, FailureRule::Error]);
+    spec.policy.on_failure = pick(random, &[FailureRule::Keep, FailureRule::Error]);
     if replica.rules().conflict_policies && spec.unique.is_some() {
         spec.on_conflict = pick(random, &[None, Some(OnConflict::RetryFailed), Some(OnConflict::Replace)]);
     }

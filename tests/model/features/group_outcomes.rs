@@ -49,7 +49,7 @@ fn finish_group_runs_exactly_the_callbacks_that_accept_its_outcome() {
 #[test]
 fn fail_member_that_awaits_retry_runs_failure_callback_and_keeps_success_callback() {
     let mut replica = Replica::new();
-    let [failing, other] = [(); 2].map(|()| replica.submit(member(FailureRule::Bury)));
+    let [failing, other] = [(); 2].map(|()| replica.submit(member(FailureRule::Keep)));
     let [on_success, on_error] = [Status::Success, Status::Error].map(|status| replica.submit(callback(Some(status))));
 
     replica.run_to_failure(failing);
@@ -58,7 +58,7 @@ fn fail_member_that_awaits_retry_runs_failure_callback_and_keeps_success_callbac
     replica.run_to_success(other);
     assert_eq!([on_success, on_error].map(|id| replica.status(id)), [Status::Blocked, Status::Queued]);
 
-    replica.accept(Command::Kick { ids: vec![failing] });
+    replica.accept(Command::Requeue { ids: vec![failing] });
     replica.run_to_success(failing);
     assert_eq!(replica.status(on_success), Status::Queued);
 }
@@ -66,7 +66,7 @@ fn fail_member_that_awaits_retry_runs_failure_callback_and_keeps_success_callbac
 #[test]
 fn finish_group_ignores_callback_that_is_itself_a_member() {
     let mut replica = Replica::new();
-    let member = replica.submit(member(FailureRule::Bury));
+    let member = replica.submit(member(FailureRule::Keep));
     let callback = replica.submit(Spec { groups: ["batch".into()].into(), ..callback(Some(Status::Success)) });
     replica.run_to_success(member);
     assert_eq!(replica.status(callback), Status::Queued);
@@ -74,7 +74,7 @@ fn finish_group_ignores_callback_that_is_itself_a_member() {
 
 #[test]
 fn fail_max_fails_members_holds_the_waiting_members() {
-    for on_failure in [FailureRule::Bury, FailureRule::Error] {
+    for on_failure in [FailureRule::Keep, FailureRule::Error] {
         let mut replica = Replica::new();
         let mut spec = member(on_failure);
         spec.policy.max_fails = Some(2);
@@ -95,7 +95,7 @@ fn fail_max_fails_members_holds_the_waiting_members() {
         assert_eq!(replica.take(10), [outsider]);
         replica.call(running, success(None));
 
-        replica.accept(Command::Kick { ids: vec![ready, delayed] });
+        replica.accept(Command::Requeue { ids: vec![ready, delayed] });
         assert_eq!([ready, delayed].map(|id| replica.status(id)), [Status::Queued, Status::Delayed]);
     }
 }
@@ -103,7 +103,7 @@ fn fail_max_fails_members_holds_the_waiting_members() {
 #[test]
 fn fail_attempt_with_retries_left_does_not_count_toward_max_fails() {
     let mut replica = Replica::new();
-    let mut spec = member(FailureRule::Bury);
+    let mut spec = member(FailureRule::Keep);
     spec.policy.max_fails = Some(1);
     spec.policy.retries = 1;
     let [retried, other] = [(); 2].map(|()| replica.submit(spec.clone()));
@@ -116,7 +116,7 @@ fn fail_member_of_very_large_group_holds_all_other_members() {
     const MEMBERS: usize = 12_000;
     let mut replica = Replica::new();
     replica.checks_every_entry = false;
-    let mut spec = member(FailureRule::Bury);
+    let mut spec = member(FailureRule::Keep);
     spec.policy.max_fails = Some(1);
     for _ in 0..2 {
         replica.submit_all(vec![spec.clone(); MEMBERS / 2]);

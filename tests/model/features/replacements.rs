@@ -27,7 +27,7 @@ fn retry_replaced_row_is_rejected() {
     let [new] = resubmit(&mut replica, [row(2)]);
     replica.run_to_success(new);
 
-    let response = replica.run(Command::Kick { ids: vec![old] });
+    let response = replica.run(Command::Requeue { ids: vec![old] });
     assert_eq!(response, CommandResponse::Jobs(vec![Err(StateCause::Replaced { id: new }.into())]));
     assert_eq!(replica.status(old), Status::Canceled);
 }
@@ -42,7 +42,7 @@ fn retry_replaced_job_at_level_10_is_rejected() {
         replica.run_to_success(id);
     }
 
-    let response = replica.run(Command::Kick { ids: vec![old] });
+    let response = replica.run(Command::Requeue { ids: vec![old] });
 
     let CommandResponse::Jobs(results) = response else { panic!("expected the results of jobs: {response:?}") };
     assert!(matches!(&results[0], Err(refusal) if refusal.code() == "conflict"), "{results:?}");

@@ -38,11 +38,11 @@ fn index_after_each_transition_matches_scan() {
     let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(edited))), read_at: None });
     let commands = [
         cancel(vec![id]),
-        Command::Kick { ids: vec![id] },
+        Command::Requeue { ids: vec![id] },
         Command::Edit { id, edit },
         cancel(vec![id]),
         Command::Archive { ids: vec![id] },
-        Command::Kick { ids: vec![id] },
+        Command::Requeue { ids: vec![id] },
         cancel(vec![id]),
         Command::Archive { ids: vec![id] },
         Command::Delete { ids: vec![id, live] },
@@ -77,7 +77,7 @@ fn upgrade_with_concurrent_changes_indexes_every_job() {
     replica.state.set_level(FeatureLevel::NEWEST);
     replica.run(Command::Tick { hold_wall: false });
     // Change jobs on both sides of the position that the first tick has reached.
-    replica.accept(Command::Kick { ids: vec![JobId(1), JobId(JOBS - 1)] });
+    replica.accept(Command::Requeue { ids: vec![JobId(1), JobId(JOBS - 1)] });
     replica.accept(Command::Delete { ids: vec![JobId(2), JobId(JOBS - 2)] });
     replica.accept(Command::Archive { ids: vec![JobId(3), JobId(JOBS - 3)] });
     replica.run_to_success(JobId(10));

@@ -62,10 +62,10 @@ fn counts_after_random_commands_and_restarts_match_a_scan() {
                 (0, _) => drop(replica.run(cancel(job.0, CancelHow::Waiting))),
                 (1, ids) => drop(replica.run(Command::Archive { ids })),
                 (2, ids) => drop(replica.run(Command::Delete { ids })),
-                (3, ids) => drop(replica.run(Command::Bury { ids, reason: None })),
+                (3, ids) => drop(replica.run(Command::Hold { ids, reason: None })),
                 (4, _) if is_ready => replica.run_to_success(job),
                 (5 | 6, _) if is_ready => replica.run_to_failure(job),
-                (_, ids) => drop(replica.run(Command::Kick { ids })),
+                (_, ids) => drop(replica.run(Command::Requeue { ids })),
             }
             if step % 50 == 0 {
                 replica.reload();

@@ -160,7 +160,7 @@ impl Guarantees {
                         | LeaseAction::Failure { .. }
                         | LeaseAction::Release { .. }
                         | LeaseAction::ReleaseWithCause { .. }
-                        | LeaseAction::Bury { .. }
+                        | LeaseAction::GiveUp { .. }
                         | LeaseAction::With(..) => drop(self.grants.remove(&item.lease)),
                     }
                 }
@@ -289,10 +289,10 @@ impl Guarantees {
         Ok(())
     }
 
-    /// A canceled job never starts, unless an operator reverts the cancellation with a kick.
+    /// A canceled job never starts, unless an operator reverts the cancellation with a requeue.
     fn p4_canceled_never_starts(&mut self, entry: &QueueEntry, store: &MemoryRows) -> Verdict {
-        let kicked = named(entry, |command| if let Command::Kick { ids } = command { Some(ids) } else { None });
-        self.canceled.retain(|id| !kicked.contains(id));
+        let requeued = named(entry, |command| if let Command::Requeue { ids } = command { Some(ids) } else { None });
+        self.canceled.retain(|id| !requeued.contains(id));
         match stored_jobs(store).find(|(_, job)| self.canceled.contains(&job.id) && job.status() != Status::Canceled) {
             Some((_, job)) => Err(format!("P4: job {} was canceled and is {}", job.id, job.status().name())),
             None => Ok(()),
@@ -320,10 +320,10 @@ impl Guarantees {
         Ok(())
     }
 
-    /// A delay ends only when it elapses or the job is kicked, replaced or given another start time.
+    /// A delay ends only when it elapses or the job is requeued, replaced or given another start time.
     fn p10_delays_last(&self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
-        let kicked = named(entry, |command| match command {
-            Command::Kick { ids } => Some(ids),
+        let requeued = named(entry, |command| match command {
+            Command::Requeue { ids } => Some(ids),
             Command::Claim(Claim { wanted: ClaimTarget::AnyState(ids), .. })
             | Command::Leases { claim: Some(Claim { wanted: ClaimTarget::AnyState(ids), .. }), .. } => Some(ids),
             _ => None,
@@ -343,7 +343,7 @@ impl Guarantees {
                 NotBefore::Wall(at) => *at <= entry.clocks.wall,
             };
             let runs = |job: &&Job| matches!(job.status(), Status::Queued | Status::Reserved | Status::Running);
-            if !due && !kicked.contains(id) && live.get(id).is_some_and(runs) {
+            if !due && !requeued.contains(id) && live.get(id).is_some_and(runs) {
                 return Err(format!("P10: job {id} is ready before {start:?} at {:?}", entry.clocks));
             }
         }
@@ -369,7 +369,7 @@ fn p12_every_deadline_is_scheduled(entry: &QueueEntry, next: NextDeadline, live:
             first.0 = earlier(first.0, lease.deadline);
         }
 
-        if job.status() == Status::Buried || job.lease().is_some() {
+        if job.status() == Status::Suspended || job.lease().is_some() {
             continue;
         }
         match job.wait.not_before {

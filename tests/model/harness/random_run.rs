@@ -104,11 +104,11 @@ impl RandomRun {
             let expired =
                 ids(replica, |job| job.awaits_retry() && job.policy.start_deadlines_ms.values().any(|ms| *ms == 0));
             replica.run(Command::Cancel { ids: expired, how: CancelHow::Waiting, reason: None });
-            replica.run(Command::Kick {
-                ids: ids(replica, |job| matches!(job.status(), Status::Buried | Status::Delayed)),
+            replica.run(Command::Requeue {
+                ids: ids(replica, |job| matches!(job.status(), Status::Suspended | Status::Delayed)),
             });
             // A job that is still suspended has a dependency that it can never accept.
-            let suspended = ids(replica, |job| job.status() == Status::Buried);
+            let suspended = ids(replica, |job| job.status() == Status::Suspended);
             replica.run(Command::Cancel { ids: suspended, how: CancelHow::Waiting, reason: None });
 
             replica.claim(claim_everything());

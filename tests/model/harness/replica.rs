@@ -187,7 +187,7 @@ impl Replica {
         let resume = paused.map(|queue| Command::Pause { queue, paused: false });
         let change = LimitChange { max: Some(Some(u32::MAX)), rate: Some(None), delay_ms: Some(0) };
         let unlimit = self.state.limits().into_keys().map(|name| Command::EditLimit { name: name.clone(), change });
-        let policy = Command::Policy(PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() });
+        let policy = Command::Policy(PolicyChange { hold_impossible: Some(false), ..PolicyChange::default() });
         resume.chain(unlimit).chain([policy]).collect()
     }
 

@@ -29,8 +29,8 @@ fn run_random_cluster_starts_every_job_that_fits_an_idle_worker() {
         cluster.define_limit("db", "1");
         cluster.define_limit("smtp", "2/20s");
         cluster.define_limit("api", "2 3/10s");
-        let bury_impossible = Some(random.random());
-        cluster.replica.accept(Command::Policy(PolicyChange { bury_impossible, ..PolicyChange::default() }));
+        let hold_impossible = Some(random.random());
+        cluster.replica.accept(Command::Policy(PolicyChange { hold_impossible, ..PolicyChange::default() }));
 
         for _ in 0..EVENTS {
             event(&mut cluster, &machines, random);

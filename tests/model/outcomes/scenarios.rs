@@ -79,10 +79,10 @@ fn stop_last_untried_worker_fails_excluded_job() {
 #[test]
 fn stop_last_untried_worker_while_excluded_job_is_on_hold_fails_job_after_unhold() {
     let (mut cluster, job) = job_excluded_from_idle_worker();
-    cluster.replica.accept(Command::Bury { ids: vec![job], reason: None });
+    cluster.replica.accept(Command::Hold { ids: vec![job], reason: None });
     cluster.stop_worker("busy");
     assert_eq!(cluster.run_for(6 * MINUTE_MS), Ok(()));
-    cluster.replica.accept(Command::Kick { ids: vec![job] });
+    cluster.replica.accept(Command::Requeue { ids: vec![job] });
     assert_eq!(cluster.run_for(MINUTE_MS), Ok(()));
     assert!(cluster.replica.job(job).has_failed());
 }

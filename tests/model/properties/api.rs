@@ -63,8 +63,8 @@ impl<'a> Api<'a> {
         GroupResults { jobs, deleted: members.deleted }
     }
 
-    pub fn buries_impossible_jobs(self) -> bool {
-        self.0.state.settings().bury_impossible
+    pub fn holds_impossible_jobs(self) -> bool {
+        self.0.state.settings().hold_impossible
     }
 
     pub fn steps(self, job: JobId) -> Vec<Step> {

@@ -53,9 +53,9 @@ fn repair_jobs(run: &mut Run) {
         run.send_as_node(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
     }
 
-    let ids = select(run, |job| matches!(job.status(), Status::Buried | Status::Delayed));
+    let ids = select(run, |job| matches!(job.status(), Status::Suspended | Status::Delayed));
     if !ids.is_empty()
-        && let CommandResponse::Jobs(results) = run.send_as_node(Command::Kick { ids: ids.clone() })
+        && let CommandResponse::Jobs(results) = run.send_as_node(Command::Requeue { ids: ids.clone() })
     {
         // A job cannot be retried if it was replaced, or if one of its dependencies has failed.
         let ids = ids.into_iter().zip(results).filter(|(_, result)| result.is_err()).map(|(id, _)| id).collect();

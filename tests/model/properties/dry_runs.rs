@@ -28,8 +28,8 @@ pub fn predict(replica: &Replica, request: &CommandRequest) -> Option<Outcome> {
     };
     let has_dry_run = match command {
         Command::Cancel { ids, .. }
-        | Command::Kick { ids }
-        | Command::Bury { ids, .. }
+        | Command::Requeue { ids }
+        | Command::Hold { ids, .. }
         | Command::Priority { ids, .. }
         | Command::Archive { ids }
         | Command::Delete { ids } => ids.iter().collect::<BTreeSet<_>>().len() == ids.len(),

@@ -44,11 +44,11 @@ fn end_children_in_every_way_copies_outcomes_and_wakes_parent_last() {
     replica.end(ids[1], fail());
     replica.end(ids[2], fail());
     replica.accept(Command::Delete { ids: vec![ids[3]] });
-    replica.accept(Command::Bury { ids: vec![ids[4]], reason: None });
+    replica.accept(Command::Hold { ids: vec![ids[4]], reason: None });
     replica.reload();
     assert_eq!(replica.status(parent), Status::Blocked);
 
-    replica.accept(Command::Kick { ids: vec![ids[2]] });
+    replica.accept(Command::Requeue { ids: vec![ids[2]] });
     replica.end(ids[2], succeed("8"));
     replica.accept(cancel(ids[4].0, CancelHow::Waiting));
 
@@ -69,7 +69,7 @@ fn retry_parent_retries_failed_children_even_after_their_deletion() {
     replica.accept(Command::Delete { ids: vec![ids[0], ids[2]] });
     replica.end(parent, fail_at("parts"));
 
-    replica.accept(Command::Kick { ids: vec![parent] });
+    replica.accept(Command::Requeue { ids: vec![parent] });
     replica.end(parent, Suspend(all("parts", vec![child(); 3])));
     let again = replica.child_ids(parent);
     assert_eq!(&again[..2], &ids[..2]);
@@ -167,7 +167,7 @@ fn submit_child_that_waits_for_ancestor_is_rejected() {
 fn parent_of_failed_workflow(replica: &mut Replica) -> (JobId, JobId) {
     let mut parent_spec = spec();
     parent_spec.policy.retries = 0;
-    parent_spec.policy.on_failure = FailureRule::Bury;
+    parent_spec.policy.on_failure = FailureRule::Keep;
     let mut child_spec = child();
     child_spec.policy.retries = 0;
 
@@ -188,14 +188,14 @@ fn retry_parent_after_the_deletion_age_continues_the_same_child() {
         let mut replica = Replica::new();
         let (parent, id) = parent_of_failed_workflow(&mut replica);
         if is_repaired {
-            replica.accept(Command::Kick { ids: vec![id] });
+            replica.accept(Command::Requeue { ids: vec![id] });
             replica.end(id, succeed("1"));
         }
         replica.accept(delete_after(1_000));
         replica.advance(600_000);
         replica.reload();
 
-        replica.accept(Command::Kick { ids: vec![parent] });
+        replica.accept(Command::Requeue { ids: vec![parent] });
         replica.end(parent, Suspend(all("parts", vec![child()])));
 
         assert_eq!(replica.child_ids(parent), [id]);
@@ -214,7 +214,7 @@ fn delete_or_complete_failed_parent_returns_its_child_to_retention() {
         if is_deleted {
             replica.accept(Command::Delete { ids: vec![parent] });
         } else {
-            replica.accept(Command::Kick { ids: vec![parent] });
+            replica.accept(Command::Requeue { ids: vec![parent] });
             replica.end(parent, succeed("1"));
         }
         replica.advance(600_000);

@@ -62,7 +62,7 @@ fn fail_continued_child_belongs_to_the_parent_until_a_retry() {
     replica.end(last, fail());
     assert_eq!(replica.job(last).failure_owner(), Some(parent));
 
-    replica.accept(Command::Kick { ids: vec![last] });
+    replica.accept(Command::Requeue { ids: vec![last] });
     assert_eq!(replica.job(last).failure_owner(), None);
 }
 
@@ -117,10 +117,10 @@ fn change_any_job_of_a_chain_changes_the_last() {
             replica.accept(Command::Priority { ids: vec![id], priority });
             assert_eq!(replica.job(last).priority(), priority);
 
-            replica.accept(Command::Bury { ids: vec![id], reason: None });
+            replica.accept(Command::Hold { ids: vec![id], reason: None });
             assert!(replica.job(last).is_on_hold());
 
-            replica.accept(Command::Kick { ids: vec![id] });
+            replica.accept(Command::Requeue { ids: vec![id] });
             assert_eq!(replica.status(last), Status::Queued);
         }
     }
@@ -203,7 +203,7 @@ fn cancel_during_last_step_reaches_the_continuation() {
         assert_eq!(replica.status(next), Status::Canceled);
 
         if cancels_parent {
-            replica.accept(Command::Kick { ids: vec![parent] });
+            replica.accept(Command::Requeue { ids: vec![parent] });
             replica.end(parent, Suspend(all("part", vec![child()])));
             assert_eq!(replica.status(next), Status::Queued, "the parent's retry reaches the continuation");
         }

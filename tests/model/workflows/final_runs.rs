@@ -84,7 +84,7 @@ fn lose_final_run_beyond_loss_limit_fails_job_and_retry_earns_another() {
             replica.advance(LEASE_MS_DEFAULT);
         }
         assert!(replica.job(id).has_failed());
-        replica.accept(Command::Kick { ids: vec![id] });
+        replica.accept(Command::Requeue { ids: vec![id] });
         assert_eq!(final_run(&replica, id), None);
         replica.resume_with_outcomes(id);
     }
@@ -175,12 +175,12 @@ fn lose_workflow_that_must_not_run_twice_grants_final_run() {
 #[test]
 fn cancel_suspended_workflow_cancels_children_and_ends_as_its_compensation_does() {
     let unexpected_error = LeaseAction::With(Box::new(fail()), LeaseActionModifier::RaisedByHandler);
-    for (ending, status) in [(succeed("1"), Status::Canceled), (unexpected_error, Status::Buried)] {
+    for (ending, status) in [(succeed("1"), Status::Canceled), (unexpected_error, Status::Suspended)] {
         let mut replica = Replica::new();
         let id = replica.begin_with_outcomes(with_retries(0));
         replica.call(id, ask_to_compensate());
         replica.call(id, Suspend(all("ship", vec![child()])));
-        replica.accept(Command::Bury { ids: vec![id], reason: None });
+        replica.accept(Command::Hold { ids: vec![id], reason: None });
         replica.accept(cancel(id.0, CancelHow::Waiting));
         assert_eq!(replica.status(id), Status::Queued);
         assert_eq!(final_run(&replica, id), Some(fail_reason::CANCELED));

@@ -107,14 +107,14 @@ fn fail_compensation_survives_retention_and_a_plain_cancel() {
 
     replica.advance(60_000);
     replica.accept(cancel(id.0, CancelHow::Waiting));
-    assert_eq!(replica.status(id), Status::Buried);
+    assert_eq!(replica.status(id), Status::Suspended);
     replica.accept(cancel(id.0, CancelHow::Force));
     assert_eq!(replica.status(id), Status::Canceled);
 }
 
 #[test]
-fn bury_compensation_is_a_visible_failure_since_level_14() {
-    for (level, status) in [(FeatureLevel(13), Status::Canceled), (FeatureLevel::NEWEST, Status::Buried)] {
+fn give_up_on_compensation_is_a_visible_failure_since_level_14() {
+    for (level, status) in [(FeatureLevel(13), Status::Canceled), (FeatureLevel::NEWEST, Status::Suspended)] {
         let mut replica = Replica::at(level);
         let id = replica.begin_with_outcomes(spec());
         let report = RunReport { compensates_on_cancel: true, ..RunReport::default() };
@@ -122,7 +122,7 @@ fn bury_compensation_is_a_visible_failure_since_level_14() {
         replica.accept(cancel(id.0, CancelHow::Waiting));
         replica.resume_with_outcomes(id);
 
-        replica.call(id, LeaseAction::Bury { reason: None });
+        replica.call(id, LeaseAction::GiveUp { reason: None });
 
         assert_eq!(replica.status(id), status);
     }
@@ -198,7 +198,7 @@ impl Order {
         // An operator repairs only what has visibly failed.
         for _ in 0..20 {
             if order.replica.job(id).has_failed() && !order.has_succeeded("refund") {
-                order.replica.accept(Command::Kick { ids: vec![id] });
+                order.replica.accept(Command::Requeue { ids: vec![id] });
             }
             order.work(0.0);
         }

@@ -104,8 +104,8 @@ impl Simulation {
         let command = match self.random.random_range(0..16) {
             0 => cancel(id.0, pick(&mut self.random, &[CancelHow::Waiting, CancelHow::Kill, CancelHow::AfterOp])),
             1 => Command::Delete { ids: vec![id] },
-            2 => Command::Bury { ids: vec![id], reason: None },
-            3..8 => Command::Kick { ids: vec![id] },
+            2 => Command::Hold { ids: vec![id], reason: None },
+            3..8 => Command::Requeue { ids: vec![id] },
             8 | 9 => signal(id, "approval", "true", None),
             10 => Command::Drain { drained: self.random.random_bool(0.5), reason: None },
             11 | 12 => return self.replica.reload(),
@@ -144,7 +144,7 @@ impl Simulation {
     fn finish(&mut self) {
         for _ in 0..50 {
             let ids = self.replica.live_jobs().map(|job| job.id).collect();
-            self.replica.run(Command::Kick { ids });
+            self.replica.run(Command::Requeue { ids });
             while self.work(0.0) {
                 self.check();
             }

@@ -35,7 +35,7 @@ fn suspend_for_days_frees_limit_and_spares_job_that_must_not_run_twice() {
 
     replica.reload();
     replica.advance(3 * DAY_MS - 1);
-    replica.accept(Command::Kick { ids: vec![id] });
+    replica.accept(Command::Requeue { ids: vec![id] });
     assert_eq!(replica.status(id), Status::Blocked);
 
     replica.advance(1);
@@ -155,8 +155,8 @@ fn hold_suspended_job_keeps_its_waits() {
     let mut replica = Replica::new();
     let id = replica.begin(spec());
     replica.call(id, Suspend(wait_for("go", "go", None)));
-    let hold = Command::Bury { ids: vec![id], reason: None };
-    let unhold = Command::Kick { ids: vec![id] };
+    let hold = Command::Hold { ids: vec![id], reason: None };
+    let unhold = Command::Requeue { ids: vec![id] };
 
     replica.accept(hold.clone());
     replica.accept(unhold.clone());
@@ -178,12 +178,12 @@ fn retry_reopens_only_steps_that_worker_named() {
     replica.call(id, Record(failed_run("refund")));
     replica.call(id, fail_at("refund"));
 
-    replica.accept(Command::Kick { ids: vec![id] });
+    replica.accept(Command::Requeue { ids: vec![id] });
     assert_eq!(replica.statuses(id), [StepStatus::Error, StepStatus::Reopened]);
 
     replica.end(id, Record(run("refund", "1")));
     replica.call(id, fail());
-    replica.accept(Command::Kick { ids: vec![id] });
+    replica.accept(Command::Requeue { ids: vec![id] });
     assert_eq!(replica.statuses(id), [StepStatus::Error, StepStatus::Success]);
 }
 
@@ -195,7 +195,7 @@ fn retry_canceled_job_keeps_deadline_of_its_sleep() {
     replica.advance(600);
 
     replica.accept(cancel(id.0, CancelHow::Waiting));
-    replica.accept(Command::Kick { ids: vec![id] });
+    replica.accept(Command::Requeue { ids: vec![id] });
     replica.end(id, Suspend(sleep("nap", 1_000)));
     replica.advance(400);
 
@@ -213,7 +213,7 @@ fn resubmit_failed_job_with_steps_keeps_its_payload() {
 
         let mut changed = keyed.clone();
         changed.ops[0].payload = Payload::Text("another order".into());
-        for (spec, status) in [(changed, Status::Buried), (keyed.clone(), Status::Queued)] {
+        for (spec, status) in [(changed, Status::Suspended), (keyed.clone(), Status::Queued)] {
             replica.accept(Command::SubmitAgain { jobs: vec![Ok(spec.into())], atomic: true, earlier: id });
             assert_eq!(replica.status(id), status);
         }

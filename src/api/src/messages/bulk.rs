@@ -188,11 +188,11 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
             let request: CancelRequest = decode(fields)?;
             Command::Cancel { ids, how: request.how()?, reason: request.reason }
         }
-        "bury" | "hold" => Command::Bury { ids, reason: decode::<HoldRequest>(fields)?.reason },
+        "bury" | "hold" => Command::Hold { ids, reason: decode::<HoldRequest>(fields)?.reason },
         "priority" => Command::Priority { ids, priority: decode::<PriorityRequest>(fields)?.priority.into() },
         "retry" if decode::<RetryRequest>(fields)?.accept_code => Command::AcceptCode { ids },
-        "retry" => Command::Kick { ids },
-        "kick" | "unhold" => decode::<Nothing>(fields).map(|_| Command::Kick { ids })?,
+        "retry" => Command::Requeue { ids },
+        "kick" | "unhold" => decode::<Nothing>(fields).map(|_| Command::Requeue { ids })?,
         "archive" => decode::<Nothing>(fields).map(|_| Command::Archive { ids })?,
         "delete" => decode::<DeleteRequest>(fields)?.into_command(ids),
         other => {

@@ -8,7 +8,7 @@ use raftq_types::job::Status;
 use serde::{Deserialize, Serialize};
 
 #[cfg(test)]
-const FAILURE_STATUSES: [Status; 3] = [Status::Buried, Status::Error, Status::Delayed];
+const FAILURE_STATUSES: [Status; 3] = [Status::Suspended, Status::Error, Status::Delayed];
 
 /// Failed jobs in groups.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

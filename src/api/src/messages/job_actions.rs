@@ -80,7 +80,7 @@ impl RetryRequest {
             (Some(_), true) => Err(Refusal::invalid("accept_code", "expected from_step or accept_code, not both")),
             (Some(step), false) => Ok(Command::RetryFrom { id, step }),
             (None, true) => Ok(Command::AcceptCode { ids: vec![id] }),
-            (None, false) => Ok(Command::Kick { ids: vec![id] }),
+            (None, false) => Ok(Command::Requeue { ids: vec![id] }),
         }
     }
 }
@@ -204,7 +204,7 @@ pub fn parse_status(name: &str) -> Option<Status> {
 /// Returns the statuses that a word matches, either by name or as a common alias.
 pub fn statuses_meant(word: &str) -> Vec<Status> {
     match word {
-        "failed" => vec![Status::Buried, Status::Error],
+        "failed" => vec![Status::Suspended, Status::Error],
         "waiting" | "pending" => vec![Status::Queued, Status::Delayed, Status::Blocked],
         "succeeded" => vec![Status::Success],
         "cancelled" => vec![Status::Canceled],

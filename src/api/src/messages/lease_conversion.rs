@@ -66,7 +66,7 @@ impl LeaseItem {
                     None => LeaseAction::Release { delay_ms, reason },
                 }
             }
-            "bury" => LeaseAction::Bury { reason: self.reason.take() },
+            "bury" => LeaseAction::GiveUp { reason: self.reason.take() },
             "record" => LeaseAction::Record(to_new_steps(mem::take(&mut self.steps))?),
             "suspend" => LeaseAction::Suspend(to_new_steps(mem::take(&mut self.steps))?),
             other => {

@@ -280,7 +280,7 @@ impl From<LeaseAction> for LeaseItem {
             LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
                 Self { cause: Some(cause), ..LeaseAction::Release { delay_ms, reason }.into() }
             }
-            LeaseAction::Bury { reason } => Self { verb: "bury".into(), reason, ..Self::default() },
+            LeaseAction::GiveUp { reason } => Self { verb: "bury".into(), reason, ..Self::default() },
             LeaseAction::Record(_) => Self { verb: "record".into(), ..Self::default() },
             LeaseAction::Suspend(_) => Self { verb: "suspend".into(), ..Self::default() },
             LeaseAction::With(action, LeaseActionModifier::FailedSteps(failed_steps)) => {

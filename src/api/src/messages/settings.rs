@@ -44,7 +44,8 @@ pub struct PolicyRequest {
     #[cfg_attr(test, schemars(range(min = limits::POOL_TIMEOUT_MS_MIN, max = limits::POOL_TIMEOUT_MS_MAX)))]
     pub pool_timeout_ms: Option<u64>,
     /// Whether jobs that fit no known worker are put on hold.
-    pub bury_impossible: Option<bool>,
+    #[serde(rename = "bury_impossible")]
+    pub hold_impossible: Option<bool>,
     /// A shell command to run when a job fails permanently or a schedule's occurrence submits no job. Null means none.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "given")]
     #[cfg_attr(test, schemars(length(max = limits::TEXT_BYTES_MAX), transform = schema::nullable))]
@@ -70,7 +71,7 @@ impl From<PolicyRequest> for Command {
             archive_after_ms: request.archive_after_ms,
             delete_after_ms: request.delete_after_ms,
             pool_timeout_ms: request.pool_timeout_ms,
-            bury_impossible: request.bury_impossible,
+            hold_impossible: request.hold_impossible,
             limit_delay_max_ms: request.limit_delay_max_ms,
         };
         match request.on_failure_run {
@@ -85,7 +86,8 @@ pub struct PolicyView {
     pub live_jobs_max: u64,
     pub archive_after_ms: Option<u64>,
     pub delete_after_ms: Option<u64>,
-    pub bury_impossible: bool,
+    #[serde(rename = "bury_impossible")]
+    pub hold_impossible: bool,
     pub pool_timeout_ms: u64,
     #[serde(default)]
     pub on_failure_run: Option<Arc<str>>,
@@ -102,7 +104,7 @@ impl PolicyView {
             live_jobs_max: settings.live_jobs_max,
             archive_after_ms: settings.archive_after_ms,
             delete_after_ms: settings.delete_after_ms,
-            bury_impossible: settings.bury_impossible,
+            hold_impossible: settings.hold_impossible,
             pool_timeout_ms: state.pool_timeout_ms(),
             on_failure_run: state.failure_command().cloned(),
             limit_delay_max_ms: settings.longest_limit_delay_ms(),

@@ -44,11 +44,11 @@ fn running_job() -> JobParts {
     parts.results.insert(0, OpResult { result: Some(Json("[true]".into())), jobs: Vec::new() });
     parts.attempts.insert(0, vec![Attempt { number: 1, exit_code: Some(3), ..Attempt::default() }]);
     parts.reasons.push(Reason { source: "me".into(), text: "testing".into(), at: WallMs(3) });
-    parts.blocked_by.push(Blocker { id: JobId(3), status: Some(StatusName(Status::Buried)), queue: None });
+    parts.blocked_by.push(Blocker { id: JobId(3), status: Some(StatusName(Status::Suspended)), queue: None });
     parts.heard_at = Some(WallMs(4));
     parts.counts.releases = 1;
-    parts.counts.buries = 2;
-    parts.counts.kicks = 3;
+    parts.counts.suspensions = 2;
+    parts.counts.requeues = 3;
     parts
 }
 

@@ -334,7 +334,7 @@ fn lease_action_round_trips() {
         LeaseAction::Success { result: json("{\"r\":1}"), jobs: Vec::new(), atomic_children: true, report: report() },
         LeaseAction::Failure { fail_reason: "ram".into(), retryable: Some(true), delay_ms: Some(9), report: report() },
         LeaseAction::Release { delay_ms: 5, reason: Some("r".into()) },
-        LeaseAction::Bury { reason: Some("r".into()) },
+        LeaseAction::GiveUp { reason: Some("r".into()) },
         LeaseAction::With(Box::new(LeaseAction::Release { delay_ms: 0, reason: None }), delay_limit),
     ] {
         let item = LeaseItem { job: JobId(1), lease: LeaseId(2), ..action.clone().into() };

@@ -125,7 +125,7 @@ async fn are_blocked_jobs_stuck(context: &CliContext) -> Result<bool, CliError> 
     Ok(!stuck::CauseReporter::default().report(context, &ids).await?.is_empty())
 }
 
-/// Counts the waiting and running jobs, excluding buried jobs.
+/// Counts the waiting and running jobs, excluding suspended jobs.
 fn count_remaining(stats: &StatsResponse) -> u64 {
     stats.live.iter().filter(|(status, _)| *status != JobStatus::Buried.name()).map(|(_, count)| count).sum()
 }

@@ -106,10 +106,10 @@ impl JobJson {
     }
 }
 
-/// Returns the IDs of the dependencies that are buried and need a kick.
-pub fn buried_blockers(blockers: &[BlockerRecord]) -> impl Iterator<Item = u64> {
-    let is_buried = |blocker: &&BlockerRecord| blocker.status == Some(JobStatus::Buried);
-    blockers.iter().filter(is_buried).map(|blocker| blocker.id.0)
+/// Returns the IDs of the dependencies that are suspended and need a requeue.
+pub fn suspended_blockers(blockers: &[BlockerRecord]) -> impl Iterator<Item = u64> {
+    let is_suspended = |blocker: &&BlockerRecord| blocker.status == Some(JobStatus::Buried);
+    blockers.iter().filter(is_suspended).map(|blocker| blocker.id.0)
 }
 
 /// Returns whether an attempt's error text only repeats the signal.

@@ -17,7 +17,7 @@ use crate::{
     error::CliError,
     output::waits,
     requests::{
-        job_json::{JobJson, buried_blockers},
+        job_json::{JobJson, suspended_blockers},
         pagination::PAGE_MAX,
     },
 };
@@ -58,7 +58,8 @@ impl BlockerReporter {
     /// Like `report`, but for the given jobs. Also reports retrying jobs, if they have the field `state`.
     pub async fn report_for_jobs(&mut self, context: &CliContext, jobs: &[JobJson]) {
         let failed = failed_blockers(context, jobs).await;
-        let failed = failed.into_iter().map(|(blocker, id)| (blocker.to_string(), buried_blocker_message(id, blocker)));
+        let failed =
+            failed.into_iter().map(|(blocker, id)| (blocker.to_string(), suspended_blocker_message(id, blocker)));
         for (reason, sentence) in wait_reason_messages(jobs).into_iter().chain(failed).chain(retry_message(jobs)) {
             if self.reported.insert(reason) {
                 context.output.note(&sentence);
@@ -110,7 +111,7 @@ async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64
     for id in groups.into_values().chain(chains.into_values().take(CHAINS_CHECKED_MAX)) {
         // Ignore errors, because the job may have been deleted.
         let why = context.between_polls().request(WhyJob(JobId(id))).send().await.unwrap_or_default();
-        for blocker in buried_causes(&why) {
+        for blocker in suspended_causes(&why) {
             failed.entry(blocker).or_insert(id);
         }
     }
@@ -118,15 +119,15 @@ async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64
 }
 
 /// Returns the failed or held jobs that a job depends on, directly or indirectly.
-pub fn buried_causes(why: &WhyResponse) -> BTreeSet<u64> {
-    let is_buried = |cause: &WaitCause| matches!(cause, WaitCause::Failed | WaitCause::OnHold);
+pub fn suspended_causes(why: &WhyResponse) -> BTreeSet<u64> {
+    let is_suspended = |cause: &WaitCause| matches!(cause, WaitCause::Failed | WaitCause::OnHold);
     // The children of a workflow are not dependencies, and have their own notes.
     let roots = if suspended::awaits_children(why) { &[] } else { &why.root_causes[..] };
-    let roots = roots.iter().filter(|root| root.wait_reasons.iter().any(|reason| is_buried(&reason.cause)));
-    buried_blockers(&why.blocked_by).chain(roots.map(|root| root.id)).collect()
+    let roots = roots.iter().filter(|root| root.wait_reasons.iter().any(|reason| is_suspended(&reason.cause)));
+    suspended_blockers(&why.blocked_by).chain(roots.map(|root| root.id)).collect()
 }
 
-pub fn buried_blocker_message(id: u64, blocker: u64) -> String {
+pub fn suspended_blocker_message(id: u64, blocker: u64) -> String {
     format!(
         "job {id} waits for job {blocker}, which has failed or is on hold; `raftq retry {blocker}` or `raftq unhold {blocker}` runs it"
     )

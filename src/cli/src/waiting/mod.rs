@@ -1,7 +1,8 @@
 //! Waits until jobs finish or require intervention.
 //!
-//! A command sends successive long polls, which the node answers as soon as the job settles. The wait also stops if the job is buried, or depends on a buried job and on nothing that can run. If no
-//! worker can run the job, the command prints a warning, because the wait could last indefinitely.
+//! A command sends successive long polls, which the node answers as soon as the job settles. The wait also stops if the
+//! job is suspended, or depends on a suspended job and on nothing that can run. If no worker can run the job, the
+//! command prints a warning, because the wait could last indefinitely.
 
 pub mod blockers;
 mod child_jobs;
@@ -27,7 +28,7 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use self::{
-    blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message, buried_causes},
+    blockers::{BlockerReporter, REPORT_INTERVAL, suspended_blocker_message, suspended_causes},
     ctrl_c::PendingJobs,
     outcome::{describe_delay, describe_failure},
     poll::await_settling,
@@ -45,7 +46,7 @@ use crate::{
     requests::{job_json::JobJson, pagination::PAGE_MAX},
 };
 
-/// The duration of one long poll. A short poll quickly detects a newly buried dependency or a frozen node.
+/// The duration of one long poll. A short poll quickly detects a newly suspended dependency or a frozen node.
 pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The duration of the long poll between two reads of many jobs.
 const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -303,7 +304,7 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
     Ok(job.succeeded())
 }
 
-/// Waits until the job, or its last continuation, is final, buried or stuck.
+/// Waits until the job, or its last continuation, is final, suspended or stuck.
 pub async fn wait_until_settled(context: &CliContext, mut id: u64, detail: Detail) -> Result<JobJson, CliError> {
     loop {
         let job = poll_until_settled(context, id, detail).await?;
@@ -409,7 +410,7 @@ impl BlockerLookup {
         }
     }
 
-    /// Checks the blockers each time, because the job itself does not change when one of them is buried.
+    /// Checks the blockers each time, because the job itself does not change when one of them is suspended.
     async fn warn_of_blockers(
         &mut self,
         context: &CliContext,
@@ -418,9 +419,9 @@ impl BlockerLookup {
     ) -> Result<(), CliError> {
         // This response also lists indirect blockers and those within a group.
         let why = context.between_polls().request(WhyJob(JobId(id))).send().await?;
-        buried_causes(&why)
+        suspended_causes(&why)
             .into_iter()
-            .for_each(|blocker| self.print_once(context, buried_blocker_message(id, blocker)));
+            .for_each(|blocker| self.print_once(context, suspended_blocker_message(id, blocker)));
         // Most suspensions are brief, so report only those that last for a whole poll.
         if changed.is_none() {
             suspended::describe(&why).into_iter().for_each(|note| self.print_once(context, note));

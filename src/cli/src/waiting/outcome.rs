@@ -60,7 +60,7 @@ fn describe_with_state(job: &JobJson, state: &str) -> String {
     }
 }
 
-/// Suggests next steps for a buried job.
+/// Suggests next steps for a suspended job.
 fn next_step_hint(job: &JobJson) -> String {
     let id = job.id();
     if job.status == JobStatus::Buried {
@@ -187,9 +187,9 @@ mod tests {
 
     #[test]
     fn outcome_messages_include_a_hint() {
-        let buried = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
+        let suspended = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
         assert_eq!(
-            describe_outcome(&buried),
+            describe_outcome(&suspended),
             "job 17 has failed (exit code 3); see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`"
         );
         let held: JobJson = sample(json!({ "id": 17, "status": "buried", "suspended": "on_hold" }));

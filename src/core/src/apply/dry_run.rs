@@ -11,13 +11,12 @@ use raftq_types::{
 
 use crate::{
     commands::{
-        archive,
-        bury::{self, HoldAction},
-        cancel,
+        archive, cancel,
         delete::{self, PendingUndos},
         edit,
-        kick::{self, KickAction},
+        hold::{self, HoldAction},
         priority,
+        requeue::{self, RequeueAction},
         submit::{changed_inputs, depend},
         workflow::{divergence, restarting_edit, retry_from},
     },
@@ -71,9 +70,9 @@ impl DryRun {
         let ids = match command {
             Command::Delete { ids } => return Ok(self.predict_deletions(view, ids, PendingUndos::Reject)),
             Command::ForceDelete { ids } => return Ok(self.predict_deletions(view, ids, PendingUndos::Discard)),
-            Command::Kick { ids } => kick::dependency_order(view, ids),
+            Command::Requeue { ids } => requeue::dependency_order(view, ids),
             Command::Cancel { ids, .. }
-            | Command::Bury { ids, .. }
+            | Command::Hold { ids, .. }
             | Command::Priority { ids, .. }
             | Command::AcceptCode { ids }
             | Command::Archive { ids } => ids.clone(),
@@ -147,7 +146,7 @@ impl DryRun {
         }
 
         match command {
-            Command::Kick { .. } | Command::RetryFrom { .. } | Command::EditAndRestart { .. } => {
+            Command::Requeue { .. } | Command::RetryFrom { .. } | Command::EditAndRestart { .. } => {
                 self.record_retry(view, prediction.job)
             }
             Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
@@ -178,15 +177,15 @@ fn check(view: RequestView, command: &Command, id: JobId) -> Result<Prediction, 
             cancel::check(view, id, *how).map(|cancel| (cancel.target, cancel.action.changes_job()))
         }
         Command::AcceptCode { .. } => divergence::check_acceptance(view, id).map(|target| (target, true)),
-        Command::Kick { .. } => {
-            kick::check(view, id).map(|(target, action)| (target, !matches!(action, KickAction::Nothing(_))))
+        Command::Requeue { .. } => {
+            requeue::check(view, id).map(|(target, action)| (target, !matches!(action, RequeueAction::Nothing(_))))
         }
         Command::RetryFrom { step, .. } => retry_from::check(view, id, step)
-            .map(|(target, action, _)| (target, !matches!(action, KickAction::Nothing(_)))),
+            .map(|(target, action, _)| (target, !matches!(action, RequeueAction::Nothing(_)))),
         Command::EditAndRestart { edit, step, .. } => {
             restarting_edit::check(view, id, edit, step).map(|target| (target, true))
         }
-        Command::Bury { .. } => bury::check(view, id).map(|(target, action)| (target, action != HoldAction::Nothing)),
+        Command::Hold { .. } => hold::check(view, id).map(|(target, action)| (target, action != HoldAction::Nothing)),
         Command::Priority { priority, .. } => {
             priority::check(view, id, *priority).map(|(target, brief)| (target, brief.changed))
         }

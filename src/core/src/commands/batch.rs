@@ -12,7 +12,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{cancel, kick, run_job_unit},
+    commands::{cancel, requeue, run_job_unit},
     context::{ApplyContext, batches::DisplacedJob},
 };
 
@@ -143,7 +143,8 @@ fn cancel_if_unneeded(context: &mut ApplyContext, id: JobId) {
 /// The failure that a new job replaces may have put that job on hold when it arrived.
 fn recheck_failure_limit(context: &mut ApplyContext, id: JobId) {
     let is_halted = |job: &Job| job.policy.max_fails.is_some() && job.is_on_hold() && !job.had_leases();
-    if context.live_job(id).is_some_and(is_halted) && context.can_change(id) && kick::kick_buried(context, id) {
+    if context.live_job(id).is_some_and(is_halted) && context.can_change(id) && requeue::requeue_suspended(context, id)
+    {
         context.note_arrival(id);
     }
 }

@@ -409,7 +409,7 @@ pub(super) fn covers_whole_run(context: &ApplyContext, name: &str) -> bool {
 /// Returns whether a job is still in progress. A failed job is not, because one failure must not stop a schedule. A job
 /// that waits for a larger worker is.
 fn is_in_progress(context: &ApplyContext, job: JobId) -> bool {
-    context.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable())
+    context.live_job(job).is_some_and(|job| job.status() != Status::Suspended || job.is_unschedulable())
 }
 
 /// Submits a job immediately, even if the schedule is paused.

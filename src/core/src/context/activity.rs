@@ -40,7 +40,7 @@ fn attempt_outcome(job: &Job, lease: LeaseId, attempt: Option<&Attempt>) -> Atte
 
     match job.last_of(lease).map(|last| last.ended_by) {
         Some(LeaseEnd::FinishedSuccess) => AttemptOutcome::Succeeded,
-        Some(LeaseEnd::FinishedFailure | LeaseEnd::Buried | LeaseEnd::Expired) => AttemptOutcome::Failed,
+        Some(LeaseEnd::FinishedFailure | LeaseEnd::GivenUp | LeaseEnd::Expired) => AttemptOutcome::Failed,
         Some(LeaseEnd::Released | LeaseEnd::Suspended | LeaseEnd::Canceled) | None => AttemptOutcome::Other,
     }
 }

@@ -150,7 +150,7 @@ pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, tex
     job.extras_mut().reasons = count.wrapping_add(1);
 }
 
-/// Buries or fails a job whose op will not be retried, according to the job's policy.
+/// Suspends or fails a job whose op will not be retried, according to the job's policy.
 pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
     if job.is_compensating() && !writer.rules.reliable_compensation {
         return job.cancel_rest(writer.clocks.wall);

@@ -83,7 +83,7 @@ impl ApplyContext<'_> {
 
         match self.live_job(latest).map(Job::awaits_retry) {
             Some(false) => {}
-            Some(true) => self.state.dependencies.on_buried(&mut self.state.changes, latest),
+            Some(true) => self.state.dependencies.on_failed(&mut self.state.changes, latest),
             None => {
                 let status = self.finished_job(latest).map_or(Status::Canceled, |job| final_status(&job));
                 self.state.dependencies.on_finished(&mut self.state.changes, latest, status);

@@ -1,4 +1,5 @@
-//! Counts how often a job was released, buried and kicked. Workers use the counts to decide when to give up on a job.
+//! Counts how often a job was released, suspended and requeued. Workers use the counts to decide when to give up on a
+//! job.
 //!
 //! Few jobs have nonzero counts. The counts are therefore stored in a separate row, which costs live jobs no memory and
 //! is deleted with the job.

@@ -177,10 +177,10 @@ impl ApplyContext<'_> {
 
         // A retried job takes back the outcome that its dependents and parents have not received yet.
         let has_new_status = status != old_status;
-        if has_new_status && old_status == Status::Buried {
+        if has_new_status && old_status == Status::Suspended {
             self.state.dependencies.on_requeued(&mut self.state.changes, id);
         }
-        if has_new_status && (old_status == Status::Buried || old_status.is_final()) {
+        if has_new_status && (old_status == Status::Suspended || old_status.is_final()) {
             self.withdraw_outcome(id);
         }
 
@@ -189,9 +189,9 @@ impl ApplyContext<'_> {
             Status::Queued => {
                 self.bound_gpu_avoidance(id);
                 self.recheck_if_stranded(id);
-                self.bury_if_unschedulable(id);
+                self.suspend_if_unschedulable(id);
             }
-            Status::Buried if has_new_status => self.announce_burial(id),
+            Status::Suspended if has_new_status => self.announce_suspension(id),
             _ => {}
         }
     }
@@ -234,15 +234,15 @@ impl ApplyContext<'_> {
         self.state.dependencies.add(id, dependencies);
     }
 
-    fn announce_burial(&mut self, id: JobId) {
-        counts::update(self, id, |counts| counts.buries += 1);
+    fn announce_suspension(&mut self, id: JobId) {
+        counts::update(self, id, |counts| counts.suspensions += 1);
         let job = &self.state.live[&id];
-        let reports_failure = job.awaits_retry() && self.state.rules().burial_meets_failure_dependencies;
+        let reports_failure = job.awaits_retry() && self.state.rules().live_failures_meet_dependencies;
 
         // A job that a user put on hold has not failed.
         if !job.is_on_hold() {
             let policy = job.policy.clone();
-            notices::record_job_failure(self, id, &policy, Status::Buried);
+            notices::record_job_failure(self, id, &policy, Status::Suspended);
         }
 
         // A failed job stays live so that a user can retry it, but the jobs that wait for its failure proceed now.
@@ -251,7 +251,7 @@ impl ApplyContext<'_> {
             if self.state.live[&id].extras().superseded_by.is_some() {
                 self.hand_over_dependents(id);
             }
-            self.state.dependencies.on_buried(&mut self.state.changes, id);
+            self.state.dependencies.on_failed(&mut self.state.changes, id);
             self.state.dependencies.batches.on_failure(id);
             self.report_failed_runs(id);
             self.report_to_parents(id);

@@ -10,9 +10,9 @@ use raftq_types::{
 
 use crate::{context::ApplyContext, rows::keys};
 
-/// Stores a notice if the job's new status is a failure. A kicked job can fail again immediately.
+/// Stores a notice if the job's new status is a failure. A requeued job can fail again immediately.
 pub fn record_job_failure(context: &mut ApplyContext, id: JobId, policy: &RunPolicy, status: Status) {
-    if matches!(status, Status::Buried | Status::Error) && has_failure_command(context, &policy.on_failure) {
+    if matches!(status, Status::Suspended | Status::Error) && has_failure_command(context, &policy.on_failure) {
         store(context, FailureNotice::Job(id));
     }
 }

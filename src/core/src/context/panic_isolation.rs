@@ -212,15 +212,15 @@ mod tests {
     }
 
     #[test]
-    fn panicking_kick_does_not_affect_other_jobs() {
+    fn panicking_requeue_does_not_affect_other_jobs() {
         let mut replica = TestReplica::default();
         let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut replica, queue, StartTime::Delay(5)));
 
-        let (applied, times) = apply(&mut replica, vec![request(Command::Kick { ids: ids.into() })]);
+        let (applied, times) = apply(&mut replica, vec![request(Command::Requeue { ids: ids.into() })]);
 
-        let CommandResponse::Jobs(kicked) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
-        assert_eq!(kicked[0], Err(panic_rejection()));
-        assert!(kicked[1].is_ok());
+        let CommandResponse::Jobs(requeued) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
+        assert_eq!(requeued[0], Err(panic_rejection()));
+        assert!(requeued[1].is_ok());
         assert_eq!(times, 1);
         assert_eq!(ids.map(|id| status(&replica, id)), [Some(Status::Delayed), Some(Status::Queued)]);
     }

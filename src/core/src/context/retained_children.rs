@@ -48,7 +48,7 @@ impl ApplyContext<'_> {
             // Most jobs succeed in their first attempt, and deleting those must not cost another read.
             let has_run_twice = job.ops.iter().any(|op| op.runs.as_ref().is_some_and(|runs| runs.recorded > 1));
             return (has_run_twice || job.has_steps())
-                && self.read(keys::Counts(job.id)).is_some_and(|counts| counts.kicks > 0);
+                && self.read(keys::Counts(job.id)).is_some_and(|counts| counts.requeues > 0);
         }
         job.has_steps() || job.chain().is_some() || (job.failure_owner().is_some() && job.current() > 0)
     }

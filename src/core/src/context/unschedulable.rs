@@ -1,6 +1,6 @@
 //! Handles a job that becomes ready although no worker can take it.
 //!
-//! This module contains the parts of the `bury_impossible` policy that react to a change.
+//! This module contains the parts of the `hold_impossible` policy that react to a change.
 //! [`crate::commands::placement::unschedulable`] contains the rest.
 
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, ids::JobId, job::Suspension};
@@ -38,20 +38,20 @@ impl ApplyContext<'_> {
         });
     }
 
-    /// Buries a job that has just become ready if no worker can run the job.
-    pub(super) fn bury_if_unschedulable(&mut self, id: JobId) {
-        if !self.state.settings.bury_impossible {
+    /// Suspends a job that has just become ready if no worker can run the job.
+    pub(super) fn suspend_if_unschedulable(&mut self, id: JobId) {
+        if !self.state.settings.hold_impossible {
             return;
         }
         let job = self.live_job(id).expect("a job that became ready is live");
         if self.state.is_too_large(job) {
-            bury_unschedulable(self, id);
+            suspend_unschedulable(self, id);
         }
     }
 }
 
-/// Buries a job as unschedulable.
-pub fn bury_unschedulable(context: &mut ApplyContext, id: JobId) {
+/// Suspends a job as unschedulable.
+pub fn suspend_unschedulable(context: &mut ApplyContext, id: JobId) {
     let can_recover = context.state.rules().workers_declare_queues;
     let suspension = if can_recover { Suspension::Unschedulable } else { Suspension::Failed };
     context.change(AuthorizedJob::system(id), |job, writer| {
@@ -62,11 +62,11 @@ pub fn bury_unschedulable(context: &mut ApplyContext, id: JobId) {
     });
 }
 
-/// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
+/// Makes the next tick recheck all ready jobs and all jobs that were suspended as unschedulable.
 pub fn request_recheck(context: &mut ApplyContext) {
     let state = &*context.state;
-    // A scan can only bury a job, recover a buried one, or help one that excludes all remaining workers.
-    let needs_scan = state.settings.bury_impossible
+    // A scan can only suspend a job, recover a suspended one, or help one that excludes all remaining workers.
+    let needs_scan = state.settings.hold_impossible
         || state.indexes.unschedulable().next().is_some()
         || (state.rules().lasting_exclusions && state.indexes.has_exclusions());
     if needs_scan && !context.state.feasibility_scan.due {

@@ -44,7 +44,7 @@ impl State {
             self.workers.next_deadline(),
             self.feasibility_scan
                 .next_deadline()
-                .filter(|_| self.settings.bury_impossible || self.rules().unified_placement),
+                .filter(|_| self.settings.hold_impossible || self.rules().unified_placement),
             self.limits.first_deadline().map(|(at, _)| *at),
             self.paused.next_deadline(),
             self.waits.deadlines().next().map(|(at, _)| at),

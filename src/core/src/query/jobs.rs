@@ -25,9 +25,9 @@ use crate::{
     state::{State, access::AccessState, indexes::QueueIndex, pauses, schedules::Schedules, totals::TotalsByQueue},
 };
 
-/// How many buried jobs to examine, and how many to report, for the groups that a job depends on.
-const BURIED_EXAMINED_MAX: usize = 10_000;
-const BURIED_REPORTED_MAX: usize = 10;
+/// How many suspended jobs to examine, and how many to report, for the groups that a job depends on.
+const SUSPENDED_EXAMINED_MAX: usize = 10_000;
+const SUSPENDED_REPORTED_MAX: usize = 10;
 
 /// A filter for listing live jobs.
 #[derive(Clone, Copy, Debug, Default)]
@@ -152,21 +152,21 @@ impl State {
         counts
     }
 
-    /// Returns the number of failed live jobs in all queues. Buried jobs that are on hold or wait for a larger worker
-    /// are not included.
+    /// Returns the number of failed live jobs in all queues. Suspended jobs that are on hold or wait for a larger
+    /// worker are not included.
     pub fn failed_count(&self) -> usize {
         self.indexes
             .queues()
-            .map(|(_, queue_index)| queue_index.count(Status::Buried) - queue_index.on_hold_count())
+            .map(|(_, queue_index)| queue_index.count(Status::Suspended) - queue_index.on_hold_count())
             .sum()
     }
 
-    /// How many live jobs of a queue are buried and have not failed.
+    /// How many live jobs of a queue are suspended and have not failed.
     pub fn on_hold_count(&self, queue: &str) -> usize {
         self.indexes.queue_index(queue).map_or(0, |queue_index| queue_index.on_hold_count())
     }
 
-    /// Returns one buried job for each kind and shape that no worker is large enough to run.
+    /// Returns one suspended job for each kind and shape that no worker is large enough to run.
     pub fn unschedulable_examples(&self) -> impl Iterator<Item = JobId> {
         self.indexes.unschedulable().filter_map(|(_, jobs)| jobs.first()).map(|(_, id)| id)
     }
@@ -194,25 +194,25 @@ impl State {
         open.filter_map(group)
     }
 
-    /// Returns the first few buried jobs in the groups that this job depends on. The job stays blocked while they are
-    /// buried.
-    pub fn buried_in_awaited_groups(&self, id: JobId) -> Vec<JobId> {
+    /// Returns the first few suspended jobs in the groups that this job depends on. The job stays blocked while they
+    /// are suspended.
+    pub fn suspended_in_awaited_groups(&self, id: JobId) -> Vec<JobId> {
         let Some(job) = self.job(id).filter(|job| job.status() == Status::Blocked) else { return Vec::new() };
         if self.awaited_groups(job).next().is_none() {
             return Vec::new();
         }
-        let buried =
-            self.ids(LiveJobFilter { queue: None, status: Some(Status::Buried) }, JobId(0), BURIED_EXAMINED_MAX);
+        let suspended =
+            self.ids(LiveJobFilter { queue: None, status: Some(Status::Suspended) }, JobId(0), SUSPENDED_EXAMINED_MAX);
         let current = self.dependencies.for_job(id).iter().filter(|dep| dep.op as usize == job.current());
         let positions: Vec<u32> = current.filter_map(Dependency::group_position).collect();
         let is_awaited = |other: &JobId| positions.iter().any(|at| self.awaits_member(id, *at, *other));
-        buried.into_iter().filter(is_awaited).take(BURIED_REPORTED_MAX).collect()
+        suspended.into_iter().filter(is_awaited).take(SUSPENDED_REPORTED_MAX).collect()
     }
 
-    /// Returns whether there are more buried jobs than [`Self::buried_in_awaited_groups`] examines.
-    pub fn is_buried_search_partial(&self) -> bool {
-        let buried = LiveJobFilter { queue: None, status: Some(Status::Buried) };
-        self.ids(buried, JobId(0), BURIED_EXAMINED_MAX + 1).len() > BURIED_EXAMINED_MAX
+    /// Returns whether there are more suspended jobs than [`Self::suspended_in_awaited_groups`] examines.
+    pub fn is_suspended_search_partial(&self) -> bool {
+        let suspended = LiveJobFilter { queue: None, status: Some(Status::Suspended) };
+        self.ids(suspended, JobId(0), SUSPENDED_EXAMINED_MAX + 1).len() > SUSPENDED_EXAMINED_MAX
     }
 
     /// Every dependency of a live job, with the outcomes known so far.

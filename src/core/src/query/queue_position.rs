@@ -135,10 +135,10 @@ impl State {
         (is_full && takes_it).then_some(self.pool.size)
     }
 
-    /// Returns the needs of a queued or buried job that no worker can satisfy. The list is empty if each need can be
+    /// Returns the needs of a queued or suspended job that no worker can satisfy. The list is empty if each need can be
     /// satisfied separately, even if no single worker satisfies all needs.
     pub fn shortfalls(&self, id: JobId) -> Vec<Shortfall> {
-        let waits = |job: &&Job| matches!(job.status(), Status::Queued | Status::Buried);
+        let waits = |job: &&Job| matches!(job.status(), Status::Queued | Status::Suspended);
         let Some(job) = self.job(id).filter(waits) else { return Vec::new() };
 
         let present = self.placements(job).filter(|placement| placement.availability <= Availability::Paused);

@@ -118,7 +118,7 @@ impl State {
         let mut batches = record.expired_batches;
         let mut live = GroupCounts::default();
         let mut has_live_member = false;
-        let mut can_run = live_job.is_some_and(|job| job.status() != Status::Buried || job.is_unschedulable());
+        let mut can_run = live_job.is_some_and(|job| job.status() != Status::Suspended || job.is_unschedulable());
 
         let counted = self.changes.scan_prefix(rows, keys::CountedRunBatch(job, 0));
         for (id, last_older_job) in counted.map_all(|keys::CountedRunBatch(_, id), last| (id, JobId(last))) {

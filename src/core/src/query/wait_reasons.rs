@@ -23,10 +23,10 @@ pub enum WaitReason {
     RunAt,
     Job(JobId),
     Group(Arc<str>),
-    Buried,
+    Failed,
     /// A user put the job on hold.
     Held,
-    /// The job was buried because no worker satisfied its needs.
+    /// The job was suspended because no worker satisfied its needs.
     Unschedulable,
     /// This worker failed to start the job.
     StartFailed(Box<str>),
@@ -67,7 +67,7 @@ impl State {
             return vec![WaitReason::Worker(lease.holder.worker.clone())];
         }
         match job.wait {
-            WaitState { suspension: Some(Suspension::Failed), .. } => vec![WaitReason::Buried],
+            WaitState { suspension: Some(Suspension::Failed), .. } => vec![WaitReason::Failed],
             WaitState { suspension: Some(Suspension::OnHold), .. } => vec![WaitReason::Held],
             WaitState { suspension: Some(Suspension::Unschedulable), .. } => vec![WaitReason::Unschedulable],
             WaitState { not_before: Some(NotBefore::Cluster(_)), .. } => vec![WaitReason::Delay],

@@ -93,7 +93,7 @@ macro_rules! row_keys {
             HeldBy(job: JobId) = INDEX 9 Independent;
             /// A ring of the newest finishes that deleted their jobs, by lease.
             Removal(slot: u64) = INDEX 6 Independent;
-            /// How often a job was released, buried and kicked. Absent if all counts are zero.
+            /// How often a job was released, suspended and requeued. Absent if all counts are zero.
             Counts(job: JobId) = JOBS 9 One;
             /// Indexes successful jobs by unique key.
             Succeeded(unique: Arc<str>, job: JobId) = INDEX 7 Independent;

@@ -216,7 +216,7 @@ impl State {
         Some(placement(job, &self.needs(job), offer, self.eligibility(offer, worker, job, job.excluded_workers())))
     }
 
-    /// Returns whether workers serve the job, but all of them are too small. The `bury_impossible` policy suspends
+    /// Returns whether workers serve the job, but all of them are too small. The `hold_impossible` policy suspends
     /// these jobs. Departed workers and standby pools can prevent that, because they may serve the job soon.
     pub fn is_too_large(&self, job: &Job) -> bool {
         if !self.rules().unified_placement {

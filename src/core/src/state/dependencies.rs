@@ -5,8 +5,8 @@
 //! through a work list instead of recursion. One entry wakes a bounded number of jobs, and the next tick continues. The
 //! work list is stored in rows, so it survives a restart and the deletion of the finished job.
 //!
-//! A buried job has not finished, but burying a job wakes the dependents that wait for its failure, such as cleanup
-//! jobs.
+//! A suspended job has not finished, but suspending a job wakes the dependents that wait for its failure, such as
+//! cleanup jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ pub struct DependencyIndex {
     dependents: BTreeSet<(JobId, JobId)>,
     /// The subset of `dependents` that waits for the job to fail.
     for_failure: BTreeSet<(JobId, JobId)>,
-    /// The work list: finished or buried jobs that still have dependents to wake. A job that has continued as
+    /// The work list: finished or suspended jobs that still have dependents to wake. A job that has continued as
     /// another job is listed as `Running`.
     waking: BTreeMap<JobId, Status>,
     pub(crate) inputs: InputIndex,
@@ -184,17 +184,17 @@ impl DependencyIndex {
         }
     }
 
-    /// Records that a job failed and was buried, and schedules wakeups for the dependents that wait for its failure.
-    pub fn on_buried(&mut self, changes: &mut RowChanges, id: JobId) {
+    /// Records that a job failed and was suspended, and schedules wakeups for the dependents that wait for its failure.
+    pub fn on_failed(&mut self, changes: &mut RowChanges, id: JobId) {
         if dependents_in(&self.for_failure, id).next().is_some() {
-            self.waking.insert(id, Status::Buried);
-            changes.put(keys::Waking(id), Status::Buried);
+            self.waking.insert(id, Status::Suspended);
+            changes.put(keys::Waking(id), Status::Suspended);
         }
     }
 
-    /// Records that a buried job was requeued. Dependents that were not woken yet continue to wait.
+    /// Records that a suspended job was requeued. Dependents that were not woken yet continue to wait.
     pub fn on_requeued(&mut self, changes: &mut RowChanges, id: JobId) {
-        if self.waking.get(&id) == Some(&Status::Buried) {
+        if self.waking.get(&id) == Some(&Status::Suspended) {
             self.waking.remove(&id);
             changes.delete(keys::Waking(id));
         }
@@ -236,8 +236,8 @@ impl DependencyIndex {
     pub fn resolve_next(&mut self, changes: &mut RowChanges) -> Option<Wakeup> {
         loop {
             let (id, status) = self.waking.first_key_value().map(|(id, status)| (*id, *status))?;
-            let is_buried = status == Status::Buried;
-            let edges = if is_buried { &self.for_failure } else { &self.dependents };
+            let is_suspended = status == Status::Suspended;
+            let edges = if is_suspended { &self.for_failure } else { &self.dependents };
             let Some(dependent) = dependents_in(edges, id).next() else {
                 self.waking.remove(&id);
                 changes.delete(keys::Waking(id));
@@ -251,14 +251,14 @@ impl DependencyIndex {
 
             self.for_failure.remove(&(id, dependent));
             let deps = self.deps.get_mut(&dependent).expect("a dependent has dependencies");
-            // Preserve known outcomes. After a kick, one op can have the outcome of a job that another op still waits
-            // for.
+            // Preserve known outcomes. After a requeue, one op can have the outcome of a job that another op still
+            // waits for.
             let open = deps.iter_mut().filter(|dep| dep.on == id && dep.is_pending());
-            for dep in open.filter(|dep| !is_buried || dep.accept.wants_failure()) {
-                dep.outcome = Some(if is_buried { Status::Error } else { status });
+            for dep in open.filter(|dep| !is_suspended || dep.accept.wants_failure()) {
+                dep.outcome = Some(if is_suspended { Status::Error } else { status });
             }
 
-            // A buried job can still succeed, so the dependent may need to be woken again.
+            // A suspended job can still succeed, so the dependent may need to be woken again.
             if !deps.iter().any(|dep| dep.on == id && dep.is_pending()) {
                 self.dependents.remove(&(id, dependent));
             }

@@ -58,7 +58,7 @@ pub struct JobIndexes {
     unique: BTreeSet<(Arc<str>, JobId)>,
     /// Workers that reserve capacity for a job.
     reservations: BTreeSet<(Box<str>, JobId)>,
-    /// Buried jobs that are requeued once a worker has the resources that they request.
+    /// Suspended jobs that are requeued once a worker has the resources that they request.
     unschedulable: BTreeMap<JobClass, PriorityJobSet>,
     /// The number of live jobs that exclude a worker.
     with_exclusions: usize,
@@ -118,7 +118,7 @@ impl JobIndexes {
         match status {
             Status::Queued => self.changed.classes.extend(queue_index.insert_ready(job, &mut self.limits)),
             Status::Reserved | Status::Running | Status::Canceling => self.insert_leased(job),
-            Status::Delayed | Status::Blocked | Status::Buried => {}
+            Status::Delayed | Status::Blocked | Status::Suspended => {}
             Status::Success | Status::Error | Status::Canceled => panic!("job {} is final and not live", job.id),
         }
 
@@ -155,7 +155,7 @@ impl JobIndexes {
         match status {
             Status::Queued => self.changed.classes.extend(queue_index.remove_ready(job, &mut self.limits)),
             Status::Reserved | Status::Running | Status::Canceling => self.remove_leased(job),
-            Status::Delayed | Status::Blocked | Status::Buried => {}
+            Status::Delayed | Status::Blocked | Status::Suspended => {}
             Status::Success | Status::Error | Status::Canceled => panic!("job {} is final and not live", job.id),
         }
         if queue_is_empty {
@@ -473,7 +473,7 @@ impl QueueIndex {
         }
     }
 
-    /// Returns the number of buried jobs that have not failed, because they are on hold or unschedulable.
+    /// Returns the number of suspended jobs that have not failed, because they are on hold or unschedulable.
     pub fn on_hold_count(&self) -> usize {
         self.states[JobState::OnHold] as usize
     }

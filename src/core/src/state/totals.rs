@@ -1,4 +1,5 @@
-//! Finished-job counts per queue since the cluster was bootstrapped. A kicked job that finishes again is counted again.
+//! Finished-job counts per queue since the cluster was bootstrapped. A requeued job that finishes again is counted
+//! again.
 //!
 //! An empty queue can fill again, so its name cannot be dropped automatically. At most [`limits::QUEUES_MAX`] queues
 //! are counted individually. An operator frees a name by forgetting the queue, which moves its counts to the combined

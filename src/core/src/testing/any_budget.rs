@@ -160,8 +160,8 @@ fn bulk_changes_with_any_budget_leave_the_same_jobs() {
         for _ in 0..4 {
             let ids: Vec<JobId> = all.iter().copied().filter(|_| random.below(10) < 7).collect();
             let command = match random.below(5) {
-                0 => Command::Bury { ids, reason: None },
-                1 => Command::Kick { ids },
+                0 => Command::Hold { ids, reason: None },
+                1 => Command::Requeue { ids },
                 2 => Command::Priority { ids, priority: Priority(7) },
                 3 => Command::Delete { ids },
                 _ => cancel(&ids),

@@ -94,7 +94,7 @@ fn retry_during_delivery_leaves_the_other_workflows_waiting() {
     let mut leader = TestLeader::default();
     let (parents, child) = workflows_sharing_a_child(&mut leader, 10_000, "unique=catalog");
     leader.apply_once(leader.calls(&[child], &fail(), None));
-    leader.run(Command::Kick { ids: vec![child] });
+    leader.run(Command::Requeue { ids: vec![child] });
     assert!(leader.count(Status::Blocked) > 0);
 
     assert_eq!(leader.claim("max=1"), [child]);
@@ -257,8 +257,8 @@ fn cost_of_unhold(batches: usize) -> u64 {
     leader.claim("max=1000");
     let jobs = jobs(&["queue=children"]);
     leader.call(&members, &LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() });
-    leader.run(Command::Bury { ids: callbacks.clone(), reason: None });
-    leader.apply_once(Command::Kick { ids: callbacks[..10].to_vec() });
+    leader.run(Command::Hold { ids: callbacks.clone(), reason: None });
+    leader.apply_once(Command::Requeue { ids: callbacks[..10].to_vec() });
     leader.replica.state.last_entry_cost().rows
 }
 

@@ -45,9 +45,9 @@ fn cancel_with_many_dependents_continues_across_ticks() {
     assert!((1..dependents).contains(&replica.state.live_count()), "one entry wakes a bounded number");
     assert_eq!(replica.state.next_deadline().cluster, Some(ClusterMs(0)), "the rest is due at once");
 
-    let kicked = replica.apply("tester", None, Command::Kick { ids: vec![JobId(1)] }).answers.remove(0);
+    let requeued = replica.apply("tester", None, Command::Requeue { ids: vec![JobId(1)] }).answers.remove(0);
     assert!(
-        matches!(kicked, CommandResponse::Jobs(results) if results[0].as_ref().is_err_and(|why| why.code() == "busy"))
+        matches!(requeued, CommandResponse::Jobs(results) if results[0].as_ref().is_err_and(|why| why.code() == "busy"))
     );
 
     replica.apply("tester", None, Command::Delete { ids: vec![JobId(1)] });
@@ -97,7 +97,7 @@ fn tick_expires_one_chunk_and_next_tick_continues() {
 }
 
 #[test]
-fn unsatisfiable_jobs_are_buried_in_chunks() {
+fn unsatisfiable_jobs_are_suspended_in_chunks() {
     let mut replica = TestReplica::default();
     let resources = |cores| Some(Free { cores_milli: Some(cores), ..Free::default() });
     let worker = |cores| WorkerChange::Put {
@@ -106,7 +106,7 @@ fn unsatisfiable_jobs_are_buried_in_chunks() {
         ttl_ms: 900_000,
         resources: resources(cores),
     };
-    let policy = PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() };
+    let policy = PolicyChange { hold_impossible: Some(true), ..PolicyChange::default() };
     for command in [Command::Policy(policy), Command::Worker(worker(4_000))] {
         replica.apply("tester", None, command);
     }
@@ -114,17 +114,17 @@ fn unsatisfiable_jobs_are_buried_in_chunks() {
     submit(&mut replica, &vec!["queue=far cores=4000"; limits::TICK_CHUNK + 7]);
 
     replica.apply("tester", None, Command::Worker(worker(3_999)));
-    let buried = |replica: &TestReplica| replica.state.status_counts()[Status::Buried as usize];
+    let suspended = |replica: &TestReplica| replica.state.status_counts()[Status::Suspended as usize];
     tick(&mut replica);
-    assert_eq!(buried(&replica), 0, "a worker that offers less may offer more again");
+    assert_eq!(suspended(&replica), 0, "a worker that offers less may offer more again");
 
     replica.advance(300_000);
     tick(&mut replica);
-    assert_eq!(buried(&replica), limits::TICK_CHUNK);
+    assert_eq!(suspended(&replica), limits::TICK_CHUNK);
     assert_eq!(replica.state.next_deadline().cluster, Some(ClusterMs(0)), "the rest is due at once");
 
     tick(&mut replica);
-    assert_eq!(buried(&replica), limits::TICK_CHUNK + 7);
+    assert_eq!(suspended(&replica), limits::TICK_CHUNK + 7);
     assert_eq!(replica.state.next_deadline().cluster, Some(ClusterMs(900_000)));
 
     replica.apply("tester", None, Command::Worker(worker(4_000)));

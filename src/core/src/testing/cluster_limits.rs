@@ -239,7 +239,7 @@ fn implicit_limit_groups_beyond_the_cap_are_accepted_and_evicted_when_unused_at_
     assert_eq!(filled.state.limits.implicit_count(), max, "only the excess is evicted");
     assert_eq!(filled.state.limit("c0").max, None);
 
-    filled.run(Command::Kick { ids: vec![JobId(1)] });
+    filled.run(Command::Requeue { ids: vec![JobId(1)] });
     assert_eq!(filled.state.limit("c0").max, Some(1), "a retry recreates the group");
 }
 
@@ -281,10 +281,10 @@ fn implicit_limit_groups_are_evicted_at_limit_before_level_11() {
     assert_eq!(filled.submit(0..1, customer), []);
     assert_eq!(limit_groups(&filled), ["c0", "night", "set"]);
 
-    let CommandResponse::Jobs(kicked) = filled.run(Command::Kick { ids: vec![JobId(3)] }) else {
+    let CommandResponse::Jobs(requeued) = filled.run(Command::Requeue { ids: vec![JobId(3)] }) else {
         panic!("it names the job")
     };
-    assert!(kicked[0].is_ok(), "{kicked:?}");
+    assert!(requeued[0].is_ok(), "{requeued:?}");
     assert_eq!(limit_groups(&filled), ["c0", "c2", "night", "set"], "the job has its limit again");
 }
 

@@ -138,7 +138,7 @@ fn retry_job_of_removed_limit_is_rejected() {
     cancel(&mut replica, 1);
     deploy(&mut replica, "renamed", 2);
 
-    let response = run(&mut replica, Command::Kick { ids: vec![JobId(1)] });
+    let response = run(&mut replica, Command::Requeue { ids: vec![JobId(1)] });
 
     assert_eq!(response, CommandResponse::Jobs(vec![Err(unknown("db"))]));
 }

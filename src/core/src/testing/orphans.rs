@@ -19,7 +19,7 @@ fn start_parent(leader: &mut TestLeader, children: &[&str]) -> JobId {
 
 /// Retries a canceled workflow, which sends its step again.
 fn retry_parent(leader: &mut TestLeader, parent: JobId, children: &[&str]) {
-    leader.run(Command::Kick { ids: vec![parent] });
+    leader.run(Command::Requeue { ids: vec![parent] });
     assert_eq!(leader.claim("queues=parents"), [parent]);
     leader.call(&[parent], &await_children(children));
 }
@@ -133,7 +133,7 @@ fn retry_uses_a_shared_child_that_was_repaired_meanwhile() {
     leader.claim("queues=parents");
     let failed_steps = LeaseActionModifier::FailedSteps(vec!["children".into()]);
     leader.call(&[parent], &LeaseAction::With(Box::new(fail()), failed_steps));
-    leader.run(Command::Kick { ids: shared.clone() });
+    leader.run(Command::Requeue { ids: shared.clone() });
     leader.claim("max=1");
     leader.call(&shared, &succeed(None));
 

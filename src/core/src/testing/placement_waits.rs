@@ -84,8 +84,8 @@ fn gpu_retry_stops_waiting_for_a_worker_that_lists_its_queue_and_never_claims() 
     assert_eq!(state.avoided_gpu_worker(state.job(job[0]).expect("is live")), Some("first"));
 
     // A hold restarts the time, and must not make it unlimited.
-    leader.run(Command::Bury { ids: job.clone(), reason: None });
-    leader.run(Command::Kick { ids: job.clone() });
+    leader.run(Command::Hold { ids: job.clone(), reason: None });
+    leader.run(Command::Requeue { ids: job.clone() });
     wait(&mut leader, HOUR_MS);
     assert_eq!(claim_with_gpu(&mut leader), job);
 }

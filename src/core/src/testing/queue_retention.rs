@@ -98,7 +98,7 @@ fn retry_and_deletion_by_user_remove_jobs_from_the_index() {
     configure(&mut leader, "q", deletion(Some(Deletion::AfterMs(MINUTE_MS))));
     let [retried, deleted] = [(); 2].map(|()| finished_job(&mut leader, "q"));
 
-    leader.run(Command::Kick { ids: vec![retried] });
+    leader.run(Command::Requeue { ids: vec![retried] });
     leader.run(Command::Delete { ids: vec![deleted] });
     pass(&mut leader, 2 * MINUTE_MS);
     assert_eq!(leader.status(retried), Status::Queued);
@@ -120,21 +120,21 @@ fn failed_jobs_finish_by_count_and_age_with_one_hook_each() {
 
     let other = failed_job(&mut leader, "retries=0");
     let on_hold = leader.submit(&["queue=q"])[0];
-    leader.run(Command::Bury { ids: vec![on_hold], reason: None });
+    leader.run(Command::Hold { ids: vec![on_hold], reason: None });
     let ids = [(); 3].map(|()| {
         let id = failed_job(&mut leader, "queue=q retries=0");
         pass(&mut leader, MINUTE_MS);
         id
     });
-    assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Buried, Status::Buried]);
+    assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Suspended, Status::Suspended]);
 
     leader.replica.restart();
     pass(&mut leader, 8 * MINUTE_MS + 1_000);
-    assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Error, Status::Buried]);
-    assert_eq!([other, on_hold].map(|id| leader.status(id)), [Status::Buried; 2]);
+    assert_eq!(ids.map(|id| leader.status(id)), [Status::Error, Status::Error, Status::Suspended]);
+    assert_eq!([other, on_hold].map(|id| leader.status(id)), [Status::Suspended; 2]);
     assert_eq!(leader.replica.state.notices().len(), 4);
 
-    leader.run(Command::Kick { ids: vec![ids[0]] });
+    leader.run(Command::Requeue { ids: vec![ids[0]] });
     assert_eq!(leader.status(ids[0]), Status::Queued, "a finished failure can still be retried");
 }
 
@@ -213,7 +213,7 @@ fn retry_of_parent_uses_a_child_that_succeeded_after_the_cancellation() {
     leader.call(&children, &succeed(None));
     pass(&mut leader, MINUTE_MS);
 
-    leader.run(Command::Kick { ids: vec![parent] });
+    leader.run(Command::Requeue { ids: vec![parent] });
     leader.claim(&format!("ids={parent}"));
     leader.call(&[parent], &await_children(&["ops=x queue=q"]));
     let outcomes = leader.children(parent).into_iter().map(|(id, outcome)| (id, outcome.map(|outcome| outcome.status)));

@@ -126,7 +126,7 @@ fn batch_of_more_than_ten_thousand_is_rejected() {
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "jobs"));
 
     let ids = vec![JobId(1); limits::JOBS_PER_REQUEST_MAX + 1];
-    let answer = replica.apply("t", None, Command::Kick { ids }).answers.remove(0);
+    let answer = replica.apply("t", None, Command::Requeue { ids }).answers.remove(0);
     assert!(matches!(answer, CommandResponse::Refused(Refusal::Field { field, .. }) if &*field == "ids"));
 }
 
@@ -238,7 +238,7 @@ fn lease_call_beyond_a_limit_is_rejected_by_name() {
     names(failure(1, Some(limits::DELAY_MS_MAX + 1)).check(), "delay_ms");
     let reason = Some(text(limits::TEXT_BYTES_MAX + 1));
     names(LeaseAction::Release { delay_ms: 0, reason: reason.clone() }.check(), "reason");
-    names(LeaseAction::Bury { reason }.check(), "reason");
+    names(LeaseAction::GiveUp { reason }.check(), "reason");
     names(LeaseAction::Start { host: Some(text(limits::NAME_BYTES_MAX + 1)), pid: None }.check(), "host");
 }
 
@@ -318,8 +318,8 @@ fn reasons_beyond_hundred_evict_oldest() {
 
     for number in 0..limits::REASONS_KEPT + 5 {
         let reason = Some(number.to_string().into());
-        replica.apply("t", None, Command::Bury { ids: vec![JobId(1)], reason });
-        replica.apply("t", None, Command::Kick { ids: vec![JobId(1)] });
+        replica.apply("t", None, Command::Hold { ids: vec![JobId(1)], reason });
+        replica.apply("t", None, Command::Requeue { ids: vec![JobId(1)] });
     }
 
     let mut texts = Vec::new();

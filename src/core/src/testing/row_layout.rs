@@ -217,7 +217,7 @@ fn attempt_gets_own_row_when_job_is_retried() {
     call(&mut replica, &first, &failure());
     assert!(matches!(replica.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Done(..))));
 
-    replica.apply("", None, Command::Kick { ids: vec![JobId(1)] });
+    replica.apply("", None, Command::Requeue { ids: vec![JobId(1)] });
     let retained = |replica: &TestReplica, slot| match replica.rows.get(&RowKey::Attempt(JobId(1), 0, slot)) {
         Some(Row::Attempt(attempt)) => Some(attempt.lease),
         _ => None,

@@ -56,8 +56,8 @@ mod scripts {
         recover,
         restore,
         cancel,
-        kick,
-        bury,
+        requeue,
+        hold,
         priority,
         archive,
         delete,
@@ -297,20 +297,20 @@ impl Script {
                 if once { Command::SubmitOnce { jobs, atomic } } else { Command::Submit { jobs, atomic } }
             }
             "claim" => Command::Claim(script_args::claim(&rest(args))?),
-            "start" | "touch" | "success" | "success-keeping" | "failure" | "release" | "bury-held" => {
+            "start" | "touch" | "success" | "success-keeping" | "failure" | "release" | "give-up" => {
                 let claim = args.lookup("then").map(|claim| script_args::claim(&split(&claim.value))).transpose()?;
                 Command::Leases { items: vec![self.item(name, args, reason)?], claim }
             }
             "cancel" => Command::Cancel { ids: ids(args)?, how: how(args)?, reason },
-            "kick-piece" => {
+            "requeue-piece" => {
                 let ids = ids(args)?;
                 let next = args.lookup_parse("next")?.map(JobId);
                 let versions = args.lookup("versions").map(|versions| script_args::ids(&versions.value)).transpose()?;
                 let versions = versions.unwrap_or_default().into_iter().map(|id| Index(id.0)).collect();
-                Command::Chunk { command: Box::new(Command::Kick { ids: ids.clone() }), ids, versions, next }
+                Command::Chunk { command: Box::new(Command::Requeue { ids: ids.clone() }), ids, versions, next }
             }
-            "kick" => Command::Kick { ids: ids(args)? },
-            "bury" => Command::Bury { ids: ids(args)?, reason },
+            "requeue" => Command::Requeue { ids: ids(args)? },
+            "hold" => Command::Hold { ids: ids(args)?, reason },
             "priority" => {
                 let priority = Priority(args.lookup_parse("to")?.unwrap_or(0));
                 Command::Priority { ids: ids(args)?, priority }
@@ -426,7 +426,7 @@ impl Script {
                     None => LeaseAction::Release { delay_ms, reason },
                 }
             }
-            _ => LeaseAction::Bury { reason },
+            _ => LeaseAction::GiveUp { reason },
         };
 
         let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);
@@ -497,7 +497,7 @@ fn settings(args: &mut ScriptArgs) -> ParseResult<PolicyChange> {
         archive_after_ms: never(args.lookup("archive_after"))?,
         delete_after_ms: never(args.lookup("delete_after"))?,
         pool_timeout_ms: args.lookup_parse("pool_timeout")?,
-        bury_impossible: args.lookup_parse("bury_impossible")?,
+        hold_impossible: args.lookup_parse("hold_impossible")?,
         limit_delay_max_ms: None,
     })
 }

@@ -72,7 +72,7 @@ fn set(spec: &mut Spec, key: &str, value: &str) -> ParseResult<()> {
 
 fn set_policy(policy: &mut RunPolicy, key: &str, value: &str) -> ParseResult<()> {
     match key {
-        "on_failure" => policy.on_failure = if value == "error" { FailureRule::Error } else { FailureRule::Bury },
+        "on_failure" => policy.on_failure = if value == "error" { FailureRule::Error } else { FailureRule::Keep },
         "on_failure_run" => policy.on_failure = FailureRule::new(policy.on_failure.action(), Some(value.into())),
         "rerun_on_loss" => policy.rerun_on_loss = value.parse()?,
         "retries" => policy.retries = value.parse()?,

@@ -12,7 +12,7 @@ impl fmt::Display for WaitReason {
             WaitReason::RunAt => f.write_str("its time has not come"),
             WaitReason::Job(id) => write!(f, "waits for job {id}"),
             WaitReason::Group(name) => write!(f, "waits for earlier jobs of group {name}"),
-            WaitReason::Buried => f.write_str("buried; kick it to run it again"),
+            WaitReason::Failed => f.write_str("buried; kick it to run it again"),
             WaitReason::Held => f.write_str("put aside until it is kicked by its id"),
             WaitReason::Unschedulable => f.write_str("buried until a worker has what it needs"),
             WaitReason::StartFailed(worker) => write!(f, "{worker} could not start it, so it waits for another worker"),

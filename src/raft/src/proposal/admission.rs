@@ -211,7 +211,7 @@ mod tests {
         let pause = |paused| Command::Schedule(ScheduleChange::Pause { name: "s".into(), paused });
         for (command, low, full) in [
             (Command::Submit { jobs: Vec::new(), atomic: false }, false, false),
-            (Command::Kick { ids: Vec::new() }, true, false),
+            (Command::Requeue { ids: Vec::new() }, true, false),
             (delete(), true, true),
             (
                 Command::Chunk { command: Box::new(delete()), ids: Vec::new(), versions: Vec::new(), next: None },
@@ -221,7 +221,7 @@ mod tests {
             (Command::Schedule(ScheduleChange::Run { name: "s".into() }), false, false),
             (pause(true), true, true),
             (pause(false), true, true),
-            (Command::Bury { ids: Vec::new(), reason: None }, true, true),
+            (Command::Hold { ids: Vec::new(), reason: None }, true, true),
             (Command::Limit { name: "g".into(), max: Some(0) }, true, true),
             (Command::PauseWorker { id: "w".into(), paused: true }, true, true),
             (signal(1), true, false),

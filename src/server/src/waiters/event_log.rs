@@ -270,7 +270,7 @@ const FINISHED: &str = "finished";
 
 /// A failed job that awaits a retry has a second event when it finishes, as with `--finish-failed-after`.
 fn is_new_failure(subject: &EventSubject) -> bool {
-    matches!(subject, EventSubject::Job { was, state: Some(JobState::Failed), .. } if *was != Some(Status::Buried))
+    matches!(subject, EventSubject::Job { was, state: Some(JobState::Failed), .. } if *was != Some(Status::Suspended))
 }
 
 /// Whether the batch has, or may have, any event for clients.
@@ -324,9 +324,12 @@ fn status_event_kind(status: Status) -> &'static str {
     match status {
         Status::Running => "started",
         Status::Success | Status::Error | Status::Canceled => FINISHED,
-        Status::Queued | Status::Delayed | Status::Blocked | Status::Buried | Status::Reserved | Status::Canceling => {
-            status.name()
-        }
+        Status::Queued
+        | Status::Delayed
+        | Status::Blocked
+        | Status::Suspended
+        | Status::Reserved
+        | Status::Canceling => status.name(),
     }
 }
 
@@ -411,8 +414,8 @@ mod tests {
     #[test]
     fn failed_job_count_omits_jobs_on_hold() {
         let cases = [
-            (Status::Buried, JobState::OnHold, 0),
-            (Status::Buried, JobState::Failed, 1),
+            (Status::Suspended, JobState::OnHold, 0),
+            (Status::Suspended, JobState::Failed, 1),
             (Status::Error, JobState::Failed, 1),
         ];
         for (status, state, expected) in cases {
@@ -429,7 +432,7 @@ mod tests {
     fn finishing_failed_job_counts_no_second_failure() {
         let events = EventLog::default();
         let mut batch = batch(1, 1..2);
-        for (was, status) in [(Status::Running, Status::Buried), (Status::Buried, Status::Error)] {
+        for (was, status) in [(Status::Running, Status::Suspended), (Status::Suspended, Status::Error)] {
             let change = Effect::Changed { job: JobId(1), queue: "q".into(), was, status, state: JobState::Failed };
             batch.entries[0].effects.push(change);
         }

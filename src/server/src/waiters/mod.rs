@@ -105,7 +105,7 @@ impl Waiters {
 
 /// Returns whether a job with this status makes no further progress without intervention.
 pub fn is_settled(status: Status) -> bool {
-    status.is_final() || status == Status::Buried
+    status.is_final() || status == Status::Suspended
 }
 
 /// A notification that [`run`] delivers before it wakes requests for applied entries.

@@ -57,8 +57,8 @@ impl Command {
             Self::Worker(change) => change.facts(),
 
             Self::Cancel { .. } => facts("cancel", ChangeJobs, Negligible),
-            Self::AcceptCode { .. } | Self::Kick { .. } | Self::RetryFrom { .. } => facts("kick", ChangeJobs, Small),
-            Self::Bury { .. } => facts("bury", ChangeJobs, Negligible),
+            Self::AcceptCode { .. } | Self::Requeue { .. } | Self::RetryFrom { .. } => facts("kick", ChangeJobs, Small),
+            Self::Hold { .. } => facts("bury", ChangeJobs, Negligible),
             Self::Priority { .. } => facts("priority", ChangeJobs, Negligible),
             Self::Archive { .. } => facts("archive", ChangeJobs, Negligible),
             Self::Autoarchive(_) => facts("archive", OperateAll, Negligible),
@@ -114,7 +114,7 @@ impl LeaseAction {
 
     pub fn disk_class(&self) -> DiskClass {
         match self {
-            Self::Start { .. } | Self::Release { .. } | Self::ReleaseWithCause { .. } | Self::Bury { .. } => {
+            Self::Start { .. } | Self::Release { .. } | Self::ReleaseWithCause { .. } | Self::GiveUp { .. } => {
                 DiskClass::Negligible
             }
             // Touches rank one class below other payloads. They replace the previous checkpoint and progress, and a

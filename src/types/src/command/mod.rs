@@ -105,10 +105,10 @@ pub enum Command {
         how: CancelHow,
         reason: Option<Box<str>>,
     },
-    Kick {
+    Requeue {
         ids: Vec<JobId>,
     },
-    Bury {
+    Hold {
         ids: Vec<JobId>,
         reason: Option<Box<str>>,
     },
@@ -437,8 +437,8 @@ impl Command {
     pub(crate) fn job_ids_mut(&mut self) -> Option<&mut Vec<JobId>> {
         match self {
             Self::Cancel { ids, .. }
-            | Self::Kick { ids }
-            | Self::Bury { ids, .. }
+            | Self::Requeue { ids }
+            | Self::Hold { ids, .. }
             | Self::Priority { ids, .. }
             | Self::Archive { ids }
             | Self::AcceptCode { ids }
@@ -505,13 +505,13 @@ pub struct PolicyChange {
     /// How long after finishing an archived job is deleted. `Some(None)` disables deletion.
     pub delete_after_ms: Option<Option<u64>>,
     pub pool_timeout_ms: Option<u64>,
-    pub bury_impossible: Option<bool>,
+    pub hold_impossible: Option<bool>,
     /// Requires feature level 12.
     pub limit_delay_max_ms: Option<u64>,
 }
 
 extended_layout!(PolicyChange {
-    [live_jobs_max], archive_after_ms, delete_after_ms, pool_timeout_ms, bury_impossible
+    [live_jobs_max], archive_after_ms, delete_after_ms, pool_timeout_ms, hold_impossible
 } adds { limit_delay_max_ms });
 
 /// Replaces the schedules and limits that an application has declared.

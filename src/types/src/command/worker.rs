@@ -113,7 +113,7 @@ pub enum ClaimTarget {
     Queues(Vec<Arc<str>>),
     /// Exactly these jobs. The response has one result per job.
     Ids(Vec<JobId>),
-    /// Like `Ids`, but includes delayed and buried jobs and jobs in paused queues. Requires feature level 4.
+    /// Like `Ids`, but includes delayed and suspended jobs and jobs in paused queues. Requires feature level 4.
     AnyState(Vec<JobId>),
     /// Jobs for the free slots, plus prefetched jobs that wait for a slot. Requires feature level 8 for the pool, and
     /// level 11 for other workers.
@@ -161,7 +161,7 @@ pub struct LeaseItem {
 impl LeaseItem {
     /// See [`LeaseAction::keeping_jobs`].
     pub fn keep_jobs(&mut self) {
-        let action = std::mem::replace(&mut self.action, LeaseAction::Bury { reason: None });
+        let action = std::mem::replace(&mut self.action, LeaseAction::GiveUp { reason: None });
         self.action = action.keeping_jobs();
     }
 }
@@ -194,7 +194,7 @@ pub enum LeaseAction {
         delay_ms: u64,
         reason: Option<Box<str>>,
     },
-    Bury {
+    GiveUp {
         reason: Option<Box<str>>,
     },
     /// Like [`Self::Success`], for holders that ignore the results of child submissions, such as the built-in runners.
@@ -241,7 +241,7 @@ impl LeaseAction {
             Self::Success { .. } | Self::SuccessKeepingJobs { .. } => Some(LeaseEnd::FinishedSuccess),
             Self::Failure { .. } => Some(LeaseEnd::FinishedFailure),
             Self::Release { .. } | Self::ReleaseWithCause { .. } => Some(LeaseEnd::Released),
-            Self::Bury { .. } => Some(LeaseEnd::Buried),
+            Self::GiveUp { .. } => Some(LeaseEnd::GivenUp),
             Self::With(action, _) => action.ends_lease(),
         }
     }
@@ -288,7 +288,7 @@ impl LeaseAction {
             | Self::ReleaseWithCause { .. }
             | Self::Record(_)
             | Self::Suspend(_)
-            | Self::Bury { .. } => None,
+            | Self::GiveUp { .. } => None,
         }
     }
 
@@ -309,7 +309,7 @@ impl LeaseAction {
 pub enum LeaseActionModifier {
     /// Deletes the job if this operation finishes the job.
     Remove,
-    /// Sets the priority of the job that is released or buried.
+    /// Sets the priority of the job that is released or suspended.
     Priority(Priority),
     /// Blocks one of the job's limit groups, or all of them, for example after an HTTP 429. Requires feature level 11.
     DelayLimit { name: Option<Arc<str>>, delay_ms: u64 },

@@ -74,7 +74,7 @@ impl FinalStatuses {
             Status::Queued
             | Status::Delayed
             | Status::Blocked
-            | Status::Buried
+            | Status::Suspended
             | Status::Reserved
             | Status::Running
             | Status::Canceling => panic!("an outcome is final"),

@@ -121,7 +121,7 @@ impl Job {
                 Status::Reserved => status = Some(Status::Reserved),
                 Status::Running => status = Some(Status::Running),
                 stop @ (Status::Canceling | Status::Error | Status::Canceled) => return stop,
-                Status::Success | Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {}
+                Status::Success | Status::Queued | Status::Delayed | Status::Blocked | Status::Suspended => {}
             }
         }
         match status {

@@ -97,7 +97,7 @@ pub enum LeaseEnd {
     FinishedSuccess,
     FinishedFailure,
     Released,
-    Buried,
+    GivenUp,
     Expired,
     Canceled,
     Suspended,
@@ -189,12 +189,12 @@ extended_layout!(JobExtras {
     deadlines_restarted_at, places, outlived_step
 });
 
-/// How often a job was released by its holder, buried for any reason, and kicked.
+/// How often a job was released by its holder, suspended for any reason, and requeued.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCounts {
     pub releases: u32,
-    pub buries: u32,
-    pub kicks: u32,
+    pub suspensions: u32,
+    pub requeues: u32,
 }
 
 /// A dependency of one op, with its outcome once known.
@@ -266,7 +266,7 @@ pub enum Status {
     Queued,
     Delayed,
     Blocked,
-    Buried,
+    Suspended,
     Reserved,
     Running,
     Canceling,
@@ -280,7 +280,7 @@ impl Status {
         Status::Queued,
         Status::Delayed,
         Status::Blocked,
-        Status::Buried,
+        Status::Suspended,
         Status::Reserved,
         Status::Running,
         Status::Canceling,
@@ -298,7 +298,7 @@ impl Status {
             Status::Queued => "queued",
             Status::Delayed => "delayed",
             Status::Blocked => "blocked",
-            Status::Buried => "buried",
+            Status::Suspended => "buried",
             Status::Reserved => "reserved",
             Status::Running => "running",
             Status::Canceling => "canceling",

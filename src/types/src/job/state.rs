@@ -72,8 +72,8 @@ impl JobState {
             Self::Scheduled | Self::Retrying => &[Status::Delayed],
             Self::Running => &[Status::Reserved, Status::Running, Status::Canceling],
             Self::Succeeded => &[Status::Success],
-            Self::Failed => &[Status::Buried, Status::Error],
-            Self::OnHold => &[Status::Buried],
+            Self::Failed => &[Status::Suspended, Status::Error],
+            Self::OnHold => &[Status::Suspended],
             Self::Canceled => &[Status::Canceled],
         }
     }
@@ -114,8 +114,8 @@ impl Job {
             Status::Delayed => JobState::Scheduled,
             Status::Reserved | Status::Running | Status::Canceling => JobState::Running,
             Status::Success => JobState::Succeeded,
-            Status::Buried if !self.awaits_retry() => JobState::OnHold,
-            Status::Buried | Status::Error => JobState::Failed,
+            Status::Suspended if !self.awaits_retry() => JobState::OnHold,
+            Status::Suspended | Status::Error => JobState::Failed,
             Status::Canceled => JobState::Canceled,
         }
     }

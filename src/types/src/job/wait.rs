@@ -110,7 +110,7 @@ impl WaitState {
     /// The status of a live job that has no lease.
     pub fn status(&self) -> Status {
         match self {
-            Self { suspension: Some(_), .. } => Status::Buried,
+            Self { suspension: Some(_), .. } => Status::Suspended,
             Self { not_before: Some(_), .. } => Status::Delayed,
             Self { blocked: true, .. } => Status::Blocked,
             _ => Status::Queued,

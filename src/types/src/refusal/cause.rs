@@ -288,7 +288,7 @@ pub enum ClaimCause {
     Group {
         name: Box<str>,
     },
-    /// The claim accepts delayed and buried jobs, but this one also has pending dependencies.
+    /// The claim accepts delayed and suspended jobs, but this one also has pending dependencies.
     PendingDependencies,
     QueuePaused {
         name: Box<str>,

@@ -62,8 +62,8 @@ fn describe(refusal: &Refusal) -> String {
         Refusal::Claimed { owner } => {
             format!("the job is running on {owner}; wait for it to finish, or stop it with `raftq cancel --kill`")
         }
-        Refusal::Claim { status: Status::Buried, .. } => {
-            format!("cannot claim the job: it {}; retry or unhold it first", predicate(Status::Buried))
+        Refusal::Claim { status: Status::Suspended, .. } => {
+            format!("cannot claim the job: it {}; retry or unhold it first", predicate(Status::Suspended))
         }
         Refusal::NotClaimable { why, .. } => format!("cannot claim the job: {why}"),
         Refusal::Claim { cause, .. } => format!("cannot claim the job: {cause}"),
@@ -454,7 +454,7 @@ fn predicate(status: Status) -> &'static str {
         Status::Queued | Status::Blocked | Status::Delayed => "is waiting",
         Status::Reserved | Status::Running => "is running",
         Status::Canceling => "is being canceled",
-        Status::Buried => "has failed or is on hold",
+        Status::Suspended => "has failed or is on hold",
         Status::Success => "succeeded",
         Status::Error => "failed",
         Status::Canceled => "was canceled",

@@ -43,8 +43,8 @@ pub enum Payload {
 /// The op kinds that the built-in runner supports. All other kinds are for remote workers.
 pub const KIND_EXEC: &str = "exec";
 pub const KIND_SLEEP: &str = "sleep";
-/// Like [`KIND_EXEC`], for commands whose output is stored in files. This is a separate kind because older workers bury
-/// jobs with unknown fields, but never claim unknown kinds.
+/// Like [`KIND_EXEC`], for commands whose output is stored in files. This is a separate kind because older workers
+/// suspend jobs with unknown fields, but never claim unknown kinds.
 pub const KIND_EXEC_TO_FILES: &str = "exec_to_files";
 /// Like [`KIND_EXEC`], for commands that specify a user or an environment file. This is a separate kind for the same
 /// reason as `KIND_EXEC_TO_FILES`.
@@ -85,28 +85,28 @@ pub enum OnFailure {
 /// [`OnFailure`] combined with the job's failure hook (docs/guides/retries.md, Failure notifications).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FailureRule {
-    /// `Bury` and `Error` use the cluster's hook, if any.
-    Bury,
+    /// `Keep` and `Error` use the cluster's hook, if any.
+    Keep,
     Error,
-    /// `BuryAndRun` and `ErrorAndRun` specify the job's own hook. An empty string disables the hook. Requires feature
+    /// `KeepAndRun` and `ErrorAndRun` specify the job's own hook. An empty string disables the hook. Requires feature
     /// level 3.
-    BuryAndRun(#[serde(deserialize_with = "text::shared")] Arc<str>),
+    KeepAndRun(#[serde(deserialize_with = "text::shared")] Arc<str>),
     ErrorAndRun(#[serde(deserialize_with = "text::shared")] Arc<str>),
 }
 
 impl FailureRule {
     pub fn new(then: OnFailure, command: Option<Arc<str>>) -> Self {
         match (then, command) {
-            (OnFailure::Bury, None) => Self::Bury,
+            (OnFailure::Bury, None) => Self::Keep,
             (OnFailure::Error, None) => Self::Error,
-            (OnFailure::Bury, Some(command)) => Self::BuryAndRun(command),
+            (OnFailure::Bury, Some(command)) => Self::KeepAndRun(command),
             (OnFailure::Error, Some(command)) => Self::ErrorAndRun(command),
         }
     }
 
     pub fn action(&self) -> OnFailure {
         match self {
-            Self::Bury | Self::BuryAndRun(_) => OnFailure::Bury,
+            Self::Keep | Self::KeepAndRun(_) => OnFailure::Bury,
             Self::Error | Self::ErrorAndRun(_) => OnFailure::Error,
         }
     }
@@ -114,8 +114,8 @@ impl FailureRule {
     /// Returns the job's own hook. `None` uses the cluster's hook, and an empty string disables the hook.
     pub fn command(&self) -> Option<&Arc<str>> {
         match self {
-            Self::Bury | Self::Error => None,
-            Self::BuryAndRun(command) | Self::ErrorAndRun(command) => Some(command),
+            Self::Keep | Self::Error => None,
+            Self::KeepAndRun(command) | Self::ErrorAndRun(command) => Some(command),
         }
     }
 }
@@ -172,7 +172,7 @@ impl RunPolicy {
     /// The defaults for a job with this many ops.
     pub fn for_ops(ops: usize) -> Self {
         Self {
-            on_failure: if ops > 1 { FailureRule::Error } else { FailureRule::Bury },
+            on_failure: if ops > 1 { FailureRule::Error } else { FailureRule::Keep },
             rerun_on_loss: true,
             retries: 0,
             lost_limit: LOST_LIMIT_DEFAULT,

@@ -246,7 +246,7 @@ impl LeaseAction {
                 check_range("delay_ms", *delay_ms, 0, limits::DELAY_MS_MAX)?;
                 check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX)
             }
-            LeaseAction::Bury { reason } => check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX),
+            LeaseAction::GiveUp { reason } => check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX),
             LeaseAction::Record(new) | LeaseAction::Suspend(new) => new.check(),
             LeaseAction::With(action, modifier) => {
                 check_modifier(modifier)?;

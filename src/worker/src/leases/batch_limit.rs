@@ -40,7 +40,7 @@ fn estimated_bytes(call: &LeaseCall) -> usize {
         LeaseAction::Failure { report, .. } => report_bytes(report),
         LeaseAction::Release { reason, .. }
         | LeaseAction::ReleaseWithCause { reason, .. }
-        | LeaseAction::Bury { reason } => text_bytes(reason.as_deref()),
+        | LeaseAction::GiveUp { reason } => text_bytes(reason.as_deref()),
         // raftq's own workers make no such calls.
         LeaseAction::With(..) | LeaseAction::Record(_) | LeaseAction::Suspend(_) => 0,
     };

@@ -115,11 +115,11 @@ impl LeaseCall {
     /// Returns the call without the rejected part, or `None` if nothing acceptable remains.
     pub fn without_rejected_part(mut self, rejection: &LeaseRejection) -> Option<Self> {
         self.action = match self.action {
-            LeaseAction::Start { host: None, pid: None } | LeaseAction::Bury { reason: None } => return None,
+            LeaseAction::Start { host: None, pid: None } | LeaseAction::GiveUp { reason: None } => return None,
             LeaseAction::Start { .. } => LeaseAction::Start { host: None, pid: None },
-            LeaseAction::Bury { reason: Some(_) } => LeaseAction::Bury { reason: None },
+            LeaseAction::GiveUp { reason: Some(_) } => LeaseAction::GiveUp { reason: None },
             LeaseAction::Release { delay_ms, reason: Some(_) } => LeaseAction::Release { delay_ms, reason: None },
-            LeaseAction::Release { reason: None, .. } => bury(rejection),
+            LeaseAction::Release { reason: None, .. } => give_up(rejection),
             LeaseAction::ReleaseWithCause { delay_ms, .. } => LeaseAction::Release { delay_ms, reason: None },
             touch @ LeaseAction::Touch { .. } => strip_touch(touch, rejection)?,
             success @ (LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. }) => {
@@ -132,7 +132,7 @@ impl LeaseCall {
                 if truncate_report(&mut report, rejection) {
                     LeaseAction::Failure { fail_reason, retryable, delay_ms, report }
                 } else {
-                    bury(rejection)
+                    give_up(rejection)
                 }
             }
         };
@@ -190,9 +190,9 @@ fn rejected_outcome_failure(subject: &str, rejection: &LeaseRejection, report: F
     }
 }
 
-fn bury(rejection: &LeaseRejection) -> LeaseAction {
+fn give_up(rejection: &LeaseRejection) -> LeaseAction {
     let reason = format!("the outcome was rejected: {}", rejection.message);
-    LeaseAction::Bury { reason: Some(limits::truncate_text(&reason, limits::TEXT_BYTES_MAX).into()) }
+    LeaseAction::GiveUp { reason: Some(limits::truncate_text(&reason, limits::TEXT_BYTES_MAX).into()) }
 }
 
 /// Truncates or removes the rejected part. Returns false if the report does not have that part.
@@ -347,7 +347,7 @@ mod tests {
     /// queue can accept.
     #[test]
     fn repeatedly_rejected_calls_degrade_to_minimal_form() {
-        for (call, last) in [(touch(), "Touch"), (success(), "Bury { reason: None }")] {
+        for (call, last) in [(touch(), "Touch"), (success(), "GiveUp { reason: None }")] {
             let reductions = std::iter::successors(Some(call), |call| {
                 call.clone().without_rejected_part(&rejection("too_large", None))
             });

@@ -124,7 +124,7 @@ fn retry_member_and_callback_of_older_batch_rejoins_that_batch() {
     let new = replica.submit(member());
     replica.run_to_failure(new);
 
-    replica.accept(Command::Kick { ids: vec![old, old_callback] });
+    replica.accept(Command::Requeue { ids: vec![old, old_callback] });
     assert_eq!(replica.status(old_callback), Status::Blocked);
 
     replica.run_to_success(old);

@@ -85,7 +85,7 @@ impl Run {
         let user = self.random.random_range(0..2);
         let live = self.choose(|job| job.status == Status::Queued);
         let running = self.choose(|job| job.status == Status::Running);
-        let failed = self.choose(|job| matches!(job.status, Status::Buried | Status::Error | Status::Canceled));
+        let failed = self.choose(|job| matches!(job.status, Status::Suspended | Status::Error | Status::Canceled));
 
         match (self.random.random_range(0..32), live, running, failed) {
             (0..2, ..) => self.submit_member(user),
@@ -98,7 +98,7 @@ impl Run {
             (23, live, _, failed) => {
                 self.replica.run(Command::Delete { ids: failed.or(live).into_iter().collect() });
             }
-            (24..26, .., Some(id)) => self.replica.accept(Command::Kick { ids: vec![id] }),
+            (24..26, .., Some(id)) => self.replica.accept(Command::Requeue { ids: vec![id] }),
             (26..28, .., Some(id)) => {
                 self.submit_for(id, Origin::Rerun(id));
                 self.jobs.remove(&id);
@@ -140,7 +140,7 @@ impl Run {
         self.batches[user] = (batch, false);
 
         let mut spec = member();
-        spec.policy.on_failure = pick(&mut self.random, &[FailureRule::Bury, FailureRule::Error]);
+        spec.policy.on_failure = pick(&mut self.random, &[FailureRule::Keep, FailureRule::Error]);
         let id = submit(&mut self.replica, &self.users[user], spec);
         self.jobs.insert(id, TrackedJob::new(user, batch, id, Status::Queued));
     }
@@ -182,7 +182,7 @@ impl Run {
     fn finish_batch(&mut self, user: usize) {
         while let Some(id) = self.choose(|job| job.user == user && !job.status.is_final()) {
             match self.jobs[&id].status {
-                Status::Buried => self.replica.accept(Command::Kick { ids: vec![id] }),
+                Status::Suspended => self.replica.accept(Command::Requeue { ids: vec![id] }),
                 Status::Running => self.succeed(id),
                 _ => self.replica.start(id),
             }

@@ -8,12 +8,12 @@ use raftq_types::{
 use crate::harness::{batches::member, replica::Replica};
 
 #[test]
-fn reach_limit_by_bury_holds_waiting_late_and_requeued_members() {
+fn reach_limit_by_giving_up_holds_waiting_late_and_requeued_members() {
     let mut replica = Replica::new();
-    let [buried, running, waiting] = [(); 3].map(|()| replica.submit(limited(1)));
-    [buried, running].into_iter().for_each(|id| replica.start(id));
+    let [suspended, running, waiting] = [(); 3].map(|()| replica.submit(limited(1)));
+    [suspended, running].into_iter().for_each(|id| replica.start(id));
 
-    replica.call(buried, LeaseAction::Bury { reason: None });
+    replica.call(suspended, LeaseAction::GiveUp { reason: None });
     replica.reload();
     replica.call(running, LeaseAction::Release { delay_ms: 0, reason: None });
     let late = replica.submit(limited(1));
@@ -30,16 +30,16 @@ fn retry_failures_runs_them_only_if_batch_falls_below_limit() {
     ids.into_iter().for_each(|id| replica.start(id));
     ids.into_iter().for_each(|id| replica.call(id, crate::harness::jobs::failure()));
 
-    replica.accept(Command::Kick { ids: ids[..1].into() });
+    replica.accept(Command::Requeue { ids: ids[..1].into() });
     assert!(replica.job(ids[0]).is_on_hold());
 
-    replica.accept(Command::Kick { ids: ids[1..].into() });
-    assert_eq!(ids.map(|id| replica.status(id)), [Status::Buried, Status::Queued, Status::Queued]);
+    replica.accept(Command::Requeue { ids: ids[1..].into() });
+    assert_eq!(ids.map(|id| replica.status(id)), [Status::Suspended, Status::Queued, Status::Queued]);
 }
 
 fn limited(max_fails: u32) -> Spec {
     let mut spec = member();
     spec.policy.max_fails = Some(max_fails);
-    spec.policy.on_failure = FailureRule::Bury;
+    spec.policy.on_failure = FailureRule::Keep;
     spec
 }

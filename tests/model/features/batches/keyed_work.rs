@@ -147,17 +147,17 @@ fn resubmit_waiting_callback_with_other_statuses_replaces_it() {
 
 #[test]
 fn rerun_failed_row_replaces_it() {
-    let mut buried = row("a", 1);
-    buried.policy.on_failure = crate::harness::log::spec().policy.on_failure;
+    let mut suspended = row("a", 1);
+    suspended.policy.on_failure = crate::harness::log::spec().policy.on_failure;
     for (mut replica, is_new) in both_levels() {
-        let [failed] = resubmit(&mut replica, [buried.clone()]);
+        let [failed] = resubmit(&mut replica, [suspended.clone()]);
         replica.run_to_failure(failed);
 
-        let copy = replica.rerun(failed, buried.clone());
+        let copy = replica.rerun(failed, suspended.clone());
 
         assert_eq!(copy != failed, is_new);
         assert_eq!(replica.results(None), [copy]);
-        assert_eq!(resubmit(&mut replica, [buried.clone()]), [copy]);
+        assert_eq!(resubmit(&mut replica, [suspended.clone()]), [copy]);
     }
 }
 
@@ -165,7 +165,7 @@ fn rerun_failed_row_replaces_it() {
 fn add_row_while_callback_is_on_hold_replaces_it_and_keeps_the_hold() {
     for (mut replica, is_new) in both_levels() {
         let [_, held] = resubmit(&mut replica, [row("a", 1), merge(1)]);
-        replica.accept(Command::Bury { ids: vec![held], reason: None });
+        replica.accept(Command::Hold { ids: vec![held], reason: None });
 
         resubmit(&mut replica, [row("b", 1)]);
         let [current] = resubmit(&mut replica, [merge(1)]);

@@ -74,15 +74,15 @@ fn converges(replica: Replica, seed: u64) -> bool {
         match (random.random_range(0..12), ready) {
             (0, _) => script.prune(name),
             (1, _) => script.replica.reload(),
-            (2, Some(id)) => script.replica.accept(Command::Bury { ids: vec![id], reason: None }),
+            (2, Some(id)) => script.replica.accept(Command::Hold { ids: vec![id], reason: None }),
             (3..9, Some(id)) => script.run(id, random.random_bool(0.3)),
             _ => script.submit(name, random.random_range(0..3)),
         }
     }
 
-    let buried = script.replica.live_jobs().filter(|job| job.status() == Status::Buried);
-    let ids = buried.map(|job| job.id).collect();
-    script.replica.run(Command::Kick { ids });
+    let suspended = script.replica.live_jobs().filter(|job| job.status() == Status::Suspended);
+    let ids = suspended.map(|job| job.id).collect();
+    script.replica.run(Command::Requeue { ids });
     while let Some(id) = script.ready().pop() {
         script.run(id, false);
     }

@@ -49,7 +49,7 @@ fn retry_replaced_job_leaves_its_successor_current() {
     replica.run_to_failure(original);
     let copy = replica.rerun(original, member());
 
-    replica.accept(Command::Kick { ids: vec![original] });
+    replica.accept(Command::Requeue { ids: vec![original] });
     replica.run_to_success(original);
 
     assert_eq!(replica.results(None), vec![copy]);

@@ -39,7 +39,7 @@ fn start_batch_beside_failed_batch_leaves_that_batch_repairable() {
     replica.run_to_success(new);
     assert_eq!(replica.outcome_for_new_callback(), Status::Queued);
 
-    replica.accept(Command::Kick { ids: vec![failed] });
+    replica.accept(Command::Requeue { ids: vec![failed] });
     replica.run_to_success(failed);
     assert_eq!(replica.status(old_callback), Status::Queued);
     assert_eq!(replica.results(Some(old_callback)), vec![failed]);
@@ -55,7 +55,7 @@ fn submit_from_later_runs_after_halted_run_is_unaffected() {
     let [failed, held] = [(); 2].map(|()| replica.submit(from(bad_run, limited.clone())));
     let alarm = replica.submit(from(bad_run, callback(Status::Error)));
     replica.run_to_failure(failed);
-    assert_eq!([held, alarm].map(|id| replica.status(id)), [Status::Buried, Status::Queued]);
+    assert_eq!([held, alarm].map(|id| replica.status(id)), [Status::Suspended, Status::Queued]);
 
     for _ in 0..2 {
         let run = start_run(&mut replica, "nightly");

@@ -15,9 +15,9 @@ use crate::harness::{batches::member, jobs::failure, log::spec, replica::Replica
 fn end_attempt_of_debounced_member_keeps_callback_waiting_for_successor() {
     let snooze = LeaseAction::Release { delay_ms: 0, reason: None };
     let endings = [
-        (3, FailureRule::Bury, failure()),
-        (3, FailureRule::Bury, snooze),
-        (0, FailureRule::Bury, failure()),
+        (3, FailureRule::Keep, failure()),
+        (3, FailureRule::Keep, snooze),
+        (0, FailureRule::Keep, failure()),
         (0, FailureRule::Error, failure()),
     ];
     for (retries, on_failure, action) in endings {

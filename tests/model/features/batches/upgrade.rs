@@ -22,7 +22,7 @@ fn upgrade_with_waiting_callbacks_keeps_failures_and_follows_children() {
         replica.call(parent, success_with(vec![member()]));
 
         if is_repaired {
-            replica.accept(Command::Kick { ids: vec![failed] });
+            replica.accept(Command::Requeue { ids: vec![failed] });
             replica.run_to_success(failed);
         } else {
             replica.accept(Command::Delete { ids: vec![failed] });

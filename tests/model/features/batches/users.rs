@@ -31,7 +31,7 @@ fn fail_descendant_of_another_user_affects_batch_only_if_that_user_may_change_it
         let on_success = submit(&mut replica, &ann, callback(Status::Success));
         assert_eq!(replica.job(waiting).is_on_hold(), may_change, "{role:?} on {queue}");
 
-        replica.accept(Command::Kick { ids: vec![waiting] });
+        replica.accept(Command::Requeue { ids: vec![waiting] });
         replica.call(running, crate::harness::log::success(None));
         replica.run_to_success(waiting);
         assert_eq!(replica.status(on_success) == Status::Canceled, may_change, "{role:?} on {queue}");

@@ -14,7 +14,7 @@ use super::Pair;
 
 /// Far above the number of ops of a job times its retries.
 const ROUNDS_MAX: usize = 200;
-/// Jobs that are still delayed after this many rounds are kicked.
+/// Jobs that are still delayed after this many rounds are requeued.
 const ROUNDS_OF_DELAYS: usize = 20;
 
 impl Pair {
@@ -28,7 +28,7 @@ impl Pair {
             // A deferred or retried job can recreate a limit group.
             self.apply(&self.entry(self.opening()))?;
             self.apply(&self.entry(vec![Command::Tick { hold_wall: false }]))?;
-            let mut ids = self.ids(Status::Buried);
+            let mut ids = self.ids(Status::Suspended);
             if round >= ROUNDS_OF_DELAYS {
                 ids.extend(self.ids(Status::Delayed));
             }
@@ -40,7 +40,7 @@ impl Pair {
             };
             let (hopeless, ids) = ids.into_iter().partition(|id| self.model.would_end_again(*id) || is_stale(id));
             let cancel = Command::Cancel { ids: hopeless, how: CancelHow::Waiting, reason: None };
-            self.apply(&self.entry(vec![cancel, Command::Kick { ids }, Command::Claim(claim_everything())]))?;
+            self.apply(&self.entry(vec![cancel, Command::Requeue { ids }, Command::Claim(claim_everything())]))?;
             self.apply(&self.entry(vec![self.finish_all()]))?;
         }
 
@@ -56,7 +56,7 @@ impl Pair {
         let change = LimitChange { max: Some(Some(u32::MAX)), rate: Some(None), delay_ms: Some(0) };
         let unlimit = self.model.limits.keys().map(|name| Command::EditLimit { name: name.clone(), change });
         let kill = Command::Cancel { ids: self.ids(Status::Canceling), how: CancelHow::Kill, reason: None };
-        let policy = PolicyChange { bury_impossible: Some(false), ..PolicyChange::default() };
+        let policy = PolicyChange { hold_impossible: Some(false), ..PolicyChange::default() };
         unpause.chain(unlimit).chain([kill, Command::Policy(policy)]).collect()
     }
 

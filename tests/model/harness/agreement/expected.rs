@@ -101,7 +101,7 @@ fn expect_job<'a>(rows: &mut Expected<'a>, job: &'a Job) {
     expect_dependencies(rows, job);
 }
 
-/// Expects the progress and checkpoint rows. A finished job retains these rows only for a later kick.
+/// Expects the progress and checkpoint rows. A finished job retains these rows only for a later requeue.
 fn expect_for_next_attempt(rows: &mut Expected<'_>, job: &Job, is_final: bool) {
     let value = [(RowKey::Progress(job.id), &job.progress), (RowKey::Checkpoint(job.id), &job.checkpoint)];
     for (key, value) in value {

@@ -55,7 +55,7 @@ fn step() -> impl Strategy<Value = Step> {
         4 => Just(Step::Tick { hold_wall: false }),
         8 => vec(call, 1..3).prop_map(|items| Step::Leases { items, claim: None }),
         1 => (leased_jobs(), any_cancel_mode()).prop_map(|(picks, how)| Step::Cancel { picks, how, has_text: true }),
-        2 => leased_jobs().prop_map(|picks| Step::Bury { picks, has_text: true }),
-        1 => leased_jobs().prop_map(Step::Kick),
+        2 => leased_jobs().prop_map(|picks| Step::Hold { picks, has_text: true }),
+        1 => leased_jobs().prop_map(Step::Requeue),
     ]
 }

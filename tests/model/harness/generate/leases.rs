@@ -93,7 +93,7 @@ pub enum ActionSeed {
         has_text: bool,
         priority: Option<i64>,
     },
-    Bury {
+    GiveUp {
         has_text: bool,
         priority: Option<i64>,
     },
@@ -210,7 +210,7 @@ fn action() -> BoxedStrategy<ActionSeed> {
         4 => (delay_ms(), any::<bool>(), option::weighted(0.3, priority()))
             .prop_map(|(delay_ms, has_text, priority)| ActionSeed::Release { delay_ms, has_text, priority }),
         1 => (any::<bool>(), option::weighted(0.3, priority()))
-            .prop_map(|(has_text, priority)| ActionSeed::Bury { has_text, priority }),
+            .prop_map(|(has_text, priority)| ActionSeed::GiveUp { has_text, priority }),
     ]
     .boxed()
 }

@@ -9,7 +9,7 @@ pub enum Pick {
     /// A job that has a lease, if any exists.
     Leased(usize),
     Any(usize),
-    /// A job that failed and was buried, if any exists.
+    /// A job that failed and was suspended, if any exists.
     Failed(usize),
     /// All jobs of a group.
     Group(usize),

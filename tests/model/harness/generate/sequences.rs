@@ -174,7 +174,7 @@ pub fn runnable_spec() -> impl Strategy<Value = SpecSeed> {
         queue: 2,
         unique: None,
         limit: None,
-        bury: Some(true),
+        keeps_failed_job: Some(true),
         retries: 1_000,
         backoff: (0, 0),
         delay_ms: None,
@@ -220,16 +220,16 @@ fn attempt_or_edit() -> impl Strategy<Value = Vec<Step>> {
     });
 
     let edit = spec().prop_map(|spec| vec![Step::Edit { pick: Pick::Newest, changes: Some(spec), is_current: None }]);
-    let hold = Just(vec![Step::Bury { picks: vec![Pick::Newest], has_text: true }]);
-    let kick = Just(vec![Step::Kick(vec![Pick::Newest])]);
-    prop_oneof![20 => call, 1 => edit, 1 => hold, 2 => kick]
+    let hold = Just(vec![Step::Hold { picks: vec![Pick::Newest], has_text: true }]);
+    let requeue = Just(vec![Step::Requeue(vec![Pick::Newest])]);
+    prop_oneof![20 => call, 1 => edit, 1 => hold, 2 => requeue]
 }
 
-/// Buries and kicks a job until it has more reasons than are retained.
+/// Suspends and requeues a job until it has more reasons than are retained.
 fn many_reasons() -> impl Strategy<Value = Requests> {
     (any::<usize>(), 90..120usize).prop_map(|(pick, times)| {
         let picks = vec![Pick::Live(pick)];
-        repeat(times, &[Step::Bury { picks: picks.clone(), has_text: true }, Step::Kick(picks)])
+        repeat(times, &[Step::Hold { picks: picks.clone(), has_text: true }, Step::Requeue(picks)])
     })
 }
 

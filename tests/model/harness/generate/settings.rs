@@ -11,7 +11,7 @@ pub struct SettingsSeed {
     pub archive_after: Option<AgeRule>,
     pub delete_after: Option<AgeRule>,
     pub pool_timeout: Option<u64>,
-    pub bury_impossible: Option<bool>,
+    pub hold_impossible: Option<bool>,
 }
 
 /// `None` disables the rule.
@@ -61,12 +61,12 @@ pub fn settings() -> BoxedStrategy<SettingsSeed> {
         option::weighted(0.3, pool_timeout),
         option::weighted(0.5, prop::bool::weighted(0.8)),
     )
-        .prop_map(|(live_max, archive_after, delete_after, pool_timeout, bury_impossible)| SettingsSeed {
+        .prop_map(|(live_max, archive_after, delete_after, pool_timeout, hold_impossible)| SettingsSeed {
             live_max,
             archive_after,
             delete_after,
             pool_timeout,
-            bury_impossible,
+            hold_impossible,
         })
         .boxed()
 }

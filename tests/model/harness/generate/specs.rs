@@ -16,7 +16,7 @@ pub struct SpecSeed {
     pub group: Option<usize>,
     pub limit: Option<(usize, Option<u32>)>,
     pub lease_ms: u64,
-    pub bury: Option<bool>,
+    pub keeps_failed_job: Option<bool>,
     pub failure_command: Option<FailureCommand>,
     pub rerun_on_loss: bool,
     pub retries: u32,
@@ -110,7 +110,8 @@ pub fn spec() -> BoxedStrategy<SpecSeed> {
         .prop_map(|(fault, shape, failing, time, ops, more)| {
             let (resource_group, needs_override, batch_name, environment, (has_text, payload_bytes)) = more;
             let (queue, priority, unique, group, limit, lease_ms, needs) = shape;
-            let ((bury, failure_command), rerun_on_loss, retries, lost_limit, backoff, no_retry_after_ms) = failing;
+            let ((keeps_failed_job, failure_command), rerun_on_loss, retries, lost_limit, backoff, no_retry_after_ms) =
+                failing;
             let (delay_ms, run_in_ms) = time;
             SpecSeed {
                 fault,
@@ -120,7 +121,7 @@ pub fn spec() -> BoxedStrategy<SpecSeed> {
                 group,
                 limit,
                 lease_ms,
-                bury,
+                keeps_failed_job,
                 failure_command,
                 rerun_on_loss,
                 retries,

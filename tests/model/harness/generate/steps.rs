@@ -43,8 +43,8 @@ pub enum Step {
         how: CancelHow,
         has_text: bool,
     },
-    Kick(Vec<Pick>),
-    Bury {
+    Requeue(Vec<Pick>),
+    Hold {
         picks: Vec<Pick>,
         has_text: bool,
     },
@@ -240,8 +240,8 @@ fn job_command() -> BoxedStrategy<Step> {
     prop_oneof![
         5 => (picks(), any_cancel_mode(), any::<bool>())
             .prop_map(|(picks, how, has_text)| Step::Cancel { picks, how, has_text }),
-        5 => picks().prop_map(Step::Kick),
-        2 => (picks(), any::<bool>()).prop_map(|(picks, has_text)| Step::Bury { picks, has_text }),
+        5 => picks().prop_map(Step::Requeue),
+        2 => (picks(), any::<bool>()).prop_map(|(picks, has_text)| Step::Hold { picks, has_text }),
         3 => (picks(), priority()).prop_map(|(picks, priority)| Step::Priority { picks, priority }),
         2 => picks().prop_map(Step::Archive),
         2 => picks().prop_map(Step::Delete),

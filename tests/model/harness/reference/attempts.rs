@@ -136,7 +136,7 @@ impl Model {
         }
     }
 
-    /// Records why an op that never ran was finished or buried.
+    /// Records why an op that never ran was finished or suspended.
     pub(super) fn record_without_lease(&mut self, id: JobId, op: usize, reason: &str, error: Option<&str>) {
         let ended_at = Some(self.now.wall);
         let job = self.job_mut(id);

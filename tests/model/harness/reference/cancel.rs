@@ -16,7 +16,7 @@ impl Model {
         let status = self.job(id)?.status();
         let changed = match status {
             Status::Success | Status::Error | Status::Canceled => return Err(Refusal::Finished { status }),
-            Status::Queued | Status::Delayed | Status::Blocked | Status::Buried | Status::Reserved => {
+            Status::Queued | Status::Delayed | Status::Blocked | Status::Suspended | Status::Reserved => {
                 self.add_reason(id, reason);
                 let had_failed = self.jobs[&id].has_failed();
                 self.cancel_now(id);

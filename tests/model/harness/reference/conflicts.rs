@@ -122,7 +122,7 @@ impl Model {
         // A job that cannot take the new settings is retried with its old ones.
         let spec = job.with_settings(new).filter(|spec| self.check_edit(id, spec).is_ok());
         self.respecify(id, Spec { when: new.when, ..spec.unwrap_or_else(|| Spec::clone(&job.spec)) }).ok();
-        let outcome = self.kick(id).map_or(SubmitOutcome::Existing, |_| SubmitOutcome::Retried);
+        let outcome = self.requeue(id).map_or(SubmitOutcome::Existing, |_| SubmitOutcome::Retried);
         self.check_changed_jobs();
         Ok(outcome)
     }

@@ -128,20 +128,22 @@ impl Model {
         self.changed(id);
     }
 
-    /// Returns the outcome that a dependent with these accepted statuses observes. A buried job has not finished, but
-    /// counts as failed for a dependent that accepts only failure.
+    /// Returns the outcome that a dependent with these accepted statuses observes. A suspended job has not finished,
+    /// but counts as failed for a dependent that accepts only failure.
     pub(super) fn outcome_for(other: &Job, accept: FinalStatuses) -> Option<Status> {
         let is_awaited_failure = other.has_failed() && wants_failure(accept);
         Some(if is_awaited_failure { Status::Error } else { other.status() }).filter(|status| status.is_final())
     }
 
     /// Stores a finished job's outcome in its dependents and rechecks them. If this finishes a job with a lower ID,
-    /// that job's dependents are woken first. A buried job wakes only the dependents that wait for its failure.
+    /// that job's dependents are woken first. A suspended job wakes only the dependents that wait for its failure.
     pub(super) fn wake_dependents(&mut self, ended: JobId, status: Status) {
-        let is_buried = status == Status::Buried;
-        let status = if is_buried { Status::Error } else { status };
+        let is_suspended = status == Status::Suspended;
+        let status = if is_suspended { Status::Error } else { status };
         let is_resolved = |dependency: &Dependency| {
-            dependency.on == ended && dependency.outcome.is_none() && (!is_buried || wants_failure(dependency.accept))
+            dependency.on == ended
+                && dependency.outcome.is_none()
+                && (!is_suspended || wants_failure(dependency.accept))
         };
         let waits = |job: &&Job| job.depends.iter().flatten().any(is_resolved);
         let waiting: Vec<JobId> = self.live().filter(waits).map(|job| job.id).take(self.wakes_left).collect();
@@ -191,7 +193,7 @@ impl Model {
         self.check_changed_jobs();
     }
 
-    /// Recomputes the dependencies of a kicked job. The job waits for unfinished dependencies, even if they had
+    /// Recomputes the dependencies of a requeued job. The job waits for unfinished dependencies, even if they had
     /// finished before. For the others, a previously accepted outcome takes precedence over the latest outcome. A
     /// dependency whose outcome can no longer be determined is dropped.
     pub(super) fn refreshed_dependencies(&self, id: JobId) -> Vec<Vec<Dependency>> {

@@ -19,7 +19,7 @@ pub struct Job {
     pub spec: Arc<Spec>,
     pub ops: Vec<Op>,
     pub wait: Wait,
-    /// The job that took over this job's unique key. A replaced job cannot be kicked.
+    /// The job that took over this job's unique key. A replaced job cannot be requeued.
     pub replaced_by: Option<JobId>,
     pub superseded_by: Option<JobId>,
     /// The time from which the job's delay is measured.
@@ -45,7 +45,7 @@ pub struct Job {
     pub depends: Vec<Vec<Dependency>>,
     /// The minimum resource requests that failures have set.
     pub raised: Needs,
-    /// How often the job was released, buried and kicked.
+    /// How often the job was released, suspended and requeued.
     pub counts: JobCounts,
 }
 
@@ -129,7 +129,7 @@ impl Job {
         if status == Status::Queued { self.waiting_status() } else { status }
     }
 
-    /// Whether the job was buried for a failure, as opposed to manually or for lack of a worker.
+    /// Whether the job was suspended for a failure, as opposed to manually or for lack of a worker.
     pub fn has_failed(&self) -> bool {
         self.is_suspended(Suspension::Failed)
     }
@@ -162,7 +162,7 @@ impl Job {
 
     fn waiting_status(&self) -> Status {
         match self.wait {
-            Wait { suspension: Some(_), .. } => Status::Buried,
+            Wait { suspension: Some(_), .. } => Status::Suspended,
             Wait { start: Some(_), .. } => Status::Delayed,
             _ if self.depends[self.current()].iter().all(Dependency::is_met) => Status::Queued,
             _ => Status::Blocked,
@@ -257,20 +257,20 @@ impl Model {
             }
         }
 
-        self.note_burial(id);
+        self.note_suspension(id);
         self.note_job(id);
         self.unchecked.insert(id);
         self.effects.news.insert(id);
     }
 
-    /// When a job fails and is buried, wakes the dependents that wait for its failure.
-    fn note_burial(&mut self, id: JobId) {
+    /// When a job fails and is suspended, wakes the dependents that wait for its failure.
+    fn note_suspension(&mut self, id: JobId) {
         let job = &self.jobs[&id];
-        if job.status() != Status::Buried {
-            self.buried.remove(&id);
-            self.ended.retain(|ended, status| *ended != id || *status != Status::Buried);
-        } else if self.buried.insert(id) && job.has_failed() {
-            self.ended.insert(id, Status::Buried);
+        if job.status() != Status::Suspended {
+            self.suspended.remove(&id);
+            self.ended.retain(|ended, status| *ended != id || *status != Status::Suspended);
+        } else if self.suspended.insert(id) && job.has_failed() {
+            self.ended.insert(id, Status::Suspended);
             if job.superseded_by.is_some() {
                 self.hand_over_dependents(id);
             }

@@ -1,4 +1,4 @@
-//! The calls of a lease holder: start, touch, finish, release and bury.
+//! The calls of a lease holder: start, touch, finish, release and give up.
 
 use std::sync::Arc;
 
@@ -125,9 +125,9 @@ impl Model {
             LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
                 self.release(id, Some(*cause), *delay_ms, reason.as_deref());
             }
-            LeaseAction::Bury { reason } => {
+            LeaseAction::GiveUp { reason } => {
                 self.add_reason(id, reason.as_deref());
-                self.bury_held(id, op, lease);
+                self.give_up(id, op, lease);
             }
             LeaseAction::Record(_)
             | LeaseAction::Suspend(_)
@@ -307,7 +307,7 @@ impl Model {
         if let Retry::Released = handling.retry {
             let Failure { reason, delay_ms, report, .. } = *failure;
             let requeue = Requeue { is_interruption: true, delay_ms: delay_ms.unwrap_or(0), ended_by, reason, report };
-            return self.requeue(id, op, lease, &requeue);
+            return self.requeue_op(id, op, lease, &requeue);
         }
 
         self.record_attempt(id, op, Some(failure.reason), failure.report);
@@ -385,7 +385,7 @@ impl Model {
         self.changed(id);
     }
 
-    /// Applies `on_failure`: either buries the job, or fails the op and all later ops.
+    /// Applies `on_failure`: either suspends the job, or fails the op and all later ops.
     pub(super) fn fail_for_good(&mut self, id: JobId, op: usize) {
         self.effects.given_up.insert(id);
         let job = self.job_mut(id);
@@ -399,12 +399,12 @@ impl Model {
         self.changed(id);
     }
 
-    fn bury_held(&mut self, id: JobId, op: usize, lease: &Lease) {
+    fn give_up(&mut self, id: JobId, op: usize, lease: &Lease) {
         self.record_if_started(id, op, "buried", &FinishReport::default());
-        if self.ends_canceled(id, op, lease, LeaseEnd::Buried) {
+        if self.ends_canceled(id, op, lease, LeaseEnd::GivenUp) {
             return;
         }
-        let job = self.end_lease(id, op, lease, LeaseEnd::Buried);
+        let job = self.end_lease(id, op, lease, LeaseEnd::GivenUp);
         job.ops[op].status = OpStatus::Queued;
         job.wait.suspend(Suspension::Failed);
         if lease.cancel_after {
@@ -493,7 +493,7 @@ fn is_identical_repeat(job: &Job, lease: LeaseId, action: &LeaseAction) -> bool 
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } => LeaseEnd::FinishedSuccess,
         LeaseAction::Failure { .. } => LeaseEnd::FinishedFailure,
         LeaseAction::Release { .. } | LeaseAction::ReleaseWithCause { .. } => LeaseEnd::Released,
-        LeaseAction::Bury { .. } => LeaseEnd::Buried,
+        LeaseAction::GiveUp { .. } => LeaseEnd::GivenUp,
         LeaseAction::Start { .. } | LeaseAction::Touch { .. } | LeaseAction::Record(_) => return false,
         LeaseAction::Suspend(_) => LeaseEnd::Suspended,
         LeaseAction::With(action, _) => return is_identical_repeat(job, lease, action),

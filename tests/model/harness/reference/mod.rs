@@ -111,17 +111,17 @@ pub struct Model {
     /// Finished jobs whose dependents have not all been woken. Dependents are woken after each request, oldest first,
     /// up to the entry's limit. The next entry continues the work.
     pub ended: BTreeMap<JobId, Status>,
-    /// Jobs whose burial was recorded.
-    buried: BTreeSet<JobId>,
+    /// Jobs whose suspension was recorded.
+    suspended: BTreeSet<JobId>,
     /// How many more dependents this entry can wake.
     wakes_left: usize,
-    /// The number of jobs that were buried because no worker could run them: on becoming ready, and later by a tick.
+    /// The number of jobs that were suspended because no worker could run them: on becoming ready, and later by a tick.
     pub found_impossible: [u32; 2],
     /// The number of jobs that resubmitted lists have replaced.
     pub replaced: u32,
     /// How many idempotency names were dropped so far.
     pub names_dropped: u32,
-    /// Jobs that have changed, and that `bury_impossible` has not checked yet.
+    /// Jobs that have changed, and that `hold_impossible` has not checked yet.
     unchecked: BTreeSet<JobId>,
     /// The effects of this entry so far.
     pub effects: Effects,
@@ -192,8 +192,8 @@ impl Model {
             Command::Cancel { ids, how, reason } => {
                 self.each(ids, |model, id| model.cancel(id, *how, reason.as_deref()))
             }
-            Command::Kick { ids } => self.kick_all(ids),
-            Command::Bury { ids, reason } => self.each(ids, |model, id| model.bury(id, reason.as_deref())),
+            Command::Requeue { ids } => self.requeue_all(ids),
+            Command::Hold { ids, reason } => self.each(ids, |model, id| model.hold(id, reason.as_deref())),
             Command::Priority { ids, priority } => self.each(ids, |model, id| model.reprioritize(id, *priority)),
             Command::Archive { ids } => self.each(ids, Model::archive),
             Command::Autoarchive(autoarchive) => self.autoarchive(autoarchive),

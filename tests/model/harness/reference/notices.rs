@@ -41,12 +41,12 @@ impl Model {
         let status = self.jobs[&id].status();
         let rule = self.jobs[&id].spec.policy.on_failure.clone();
         let old_status = self.failures.statuses.insert(id, status);
-        if old_status != Some(status) && matches!(status, Status::Buried | Status::Error) {
+        if old_status != Some(status) && matches!(status, Status::Suspended | Status::Error) {
             // A job that an operator put on hold has not failed.
             if !self.jobs[&id].is_suspended(Suspension::OnHold) {
                 self.note(&rule, FailureNotice::Job(id));
             }
-            self.count(id, |counts| counts.buries += u32::from(status == Status::Buried));
+            self.count(id, |counts| counts.suspensions += u32::from(status == Status::Suspended));
         }
     }
 

@@ -1,4 +1,4 @@
-//! Operator commands: kick, bury, priority, archive, delete and edit.
+//! Operator commands: requeue, hold, priority, archive, delete and edit.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,12 +24,14 @@ use super::{
 };
 
 impl Model {
-    /// Jobs that are kicked together run in dependency order, so each job is kicked after its dependencies.
-    pub(super) fn kick_all(&mut self, ids: &[JobId]) -> CommandResponse {
+    /// Jobs that are requeued together run in dependency order, so each job is requeued after its dependencies.
+    pub(super) fn requeue_all(&mut self, ids: &[JobId]) -> CommandResponse {
         let together = ids.iter().copied().collect::<BTreeSet<_>>();
         let mut order = Vec::new();
         together.iter().for_each(|id| self.put_behind_awaited(*id, &together, &mut order));
-        let CommandResponse::Jobs(results) = self.each(&order, Model::kick) else { panic!("it answers for each job") };
+        let CommandResponse::Jobs(results) = self.each(&order, Model::requeue) else {
+            panic!("it answers for each job")
+        };
         let results: BTreeMap<JobId, _> = order.into_iter().zip(results).collect();
         CommandResponse::Jobs(ids.iter().map(|id| results[id].clone()).collect())
     }
@@ -45,9 +47,9 @@ impl Model {
     }
 
     /// Requeues a job that is suspended, delayed, failed or canceled, or that has excluded workers. The first unsuccessful
-    /// op and all later ops run again. Retries and losses are reset, and attempts are retained. A kick also
+    /// op and all later ops run again. Retries and losses are reset, and attempts are retained. A requeue also
     /// withdraws the hold of a recalled job.
-    pub(super) fn kick(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
+    pub(super) fn requeue(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
         if self.job(id)?.lease_mut().is_some_and(|lease| std::mem::take(&mut lease.hold_after)) {
             self.changed(id);
             return Ok(self.jobs[&id].brief(true));
@@ -56,7 +58,7 @@ impl Model {
         let job = &self.jobs[&id];
         let was_final = match job.status() {
             Status::Error | Status::Canceled => true,
-            Status::Buried | Status::Delayed => false,
+            Status::Suspended | Status::Delayed => false,
             Status::Queued if !job.wait.placement.excluded.is_empty() => false,
             _ => return Ok(job.brief(false)),
         };
@@ -82,7 +84,7 @@ impl Model {
         }
 
         let depends = self.refreshed_dependencies(id);
-        let start = self.start_after_kick(job);
+        let start = self.start_after_requeue(job);
         let spec = job.spec.clone();
         if was_final || job.has_failed() {
             self.job_mut(id).deadlines_from = self.now.wall;
@@ -104,12 +106,12 @@ impl Model {
         self.inputs.exempt_from_deletion.remove(&id);
         self.record_inputs(id, |_| true);
         self.changed(id);
-        self.count(id, |counts| counts.kicks += 1);
+        self.count(id, |counts| counts.requeues += 1);
         Ok(self.jobs[&id].brief(true))
     }
 
-    /// A kick ends a delay. A suspended job, and a finished job that was never leased, keep a future start time.
-    fn start_after_kick(&self, job: &Job) -> Option<NotBefore> {
+    /// A requeue ends a delay. A suspended job, and a finished job that was never leased, keep a future start time.
+    fn start_after_requeue(&self, job: &Job) -> Option<NotBefore> {
         let start = match job.spec.when {
             _ if job.wait.suspension.is_some() => job.wait.start,
             _ if !job.status().is_final() || job.ops.iter().any(|op| op.last.is_some()) => None,
@@ -124,13 +126,13 @@ impl Model {
     }
 
     /// Whether a dependency finished with an unaccepted status. Such a job can be canceled and resubmitted, but not
-    /// kicked.
+    /// requeued.
     pub fn would_end_again(&self, id: JobId) -> bool {
         self.refreshed_dependencies(id)[self.jobs[&id].next_op()].iter().any(Dependency::has_failed)
     }
 
-    /// An operator can bury any job that has no lease. A prefetched job is recalled.
-    pub(super) fn bury(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
+    /// An operator can hold any job that has no lease. A prefetched job is recalled.
+    pub(super) fn hold(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
         let job = self.job(id)?;
         let status = job.status();
         match status {
@@ -143,8 +145,8 @@ impl Model {
                 let owner = job.leased_op().expect("it has a lease").1.worker.clone();
                 return Err(Refusal::Claimed { owner });
             }
-            Status::Buried if job.is_suspended(Suspension::OnHold) => return Ok(job.brief(false)),
-            Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {}
+            Status::Suspended if job.is_suspended(Suspension::OnHold) => return Ok(job.brief(false)),
+            Status::Queued | Status::Delayed | Status::Blocked | Status::Suspended => {}
         }
         job.wait.suspend(Suspension::OnHold);
         self.add_reason(id, reason);

@@ -151,7 +151,7 @@ impl Model {
 
     fn suspend_if_too_large(&mut self, id: JobId) -> bool {
         let job = self.jobs.get(&id).filter(|job| job.status() == Status::Queued);
-        let suspends = self.settings.bury_impossible && job.is_some_and(|job| self.is_too_large(job));
+        let suspends = self.settings.hold_impossible && job.is_some_and(|job| self.is_too_large(job));
         if suspends {
             self.record_without_lease(id, self.jobs[&id].current(), "resources_impossible", None);
             self.effects.given_up.insert(id);

@@ -49,7 +49,7 @@ impl Model {
             return self.end_all(id, &OpStatus::Canceled);
         }
         let report = &FinishReport::default();
-        self.requeue(
+        self.requeue_op(
             id,
             op,
             lease,
@@ -71,7 +71,7 @@ impl Model {
     }
 
     /// Requeues the job without using a retry. An interrupted op that must not run twice is lost instead.
-    pub(super) fn requeue(&mut self, id: JobId, op: usize, lease: &Lease, requeue: &Requeue<'_>) {
+    pub(super) fn requeue_op(&mut self, id: JobId, op: usize, lease: &Lease, requeue: &Requeue<'_>) {
         let job = &self.jobs[&id];
         let is_running = matches!(job.ops[op].status, OpStatus::Running(_));
         let is_lost = is_running && requeue.is_interruption && !job.spec.policy.rerun_on_loss;

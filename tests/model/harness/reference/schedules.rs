@@ -158,7 +158,7 @@ impl Model {
     fn take(&mut self, name: &str, schedule: &Schedule, slot: &DueSlot) -> Taken {
         let busy = |job: &JobId| {
             self.jobs.get(job).is_some_and(|job| match job.status() {
-                Status::Buried => job.is_suspended(Suspension::Unschedulable),
+                Status::Suspended => job.is_suspended(Suspension::Unschedulable),
                 status => !status.is_final(),
             })
         };

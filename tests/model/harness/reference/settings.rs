@@ -97,7 +97,7 @@ impl Model {
         settings.live_jobs_max = change.live_jobs_max.unwrap_or(settings.live_jobs_max);
         settings.archive_after_ms = change.archive_after_ms.unwrap_or(settings.archive_after_ms);
         settings.delete_after_ms = change.delete_after_ms.unwrap_or(settings.delete_after_ms);
-        settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
+        settings.hold_impossible = change.hold_impossible.unwrap_or(settings.hold_impossible);
         self.pool.timeout_ms = change.pool_timeout_ms.unwrap_or(self.pool.timeout_ms);
         CommandResponse::Done
     }

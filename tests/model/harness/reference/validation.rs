@@ -100,12 +100,13 @@ fn invalid_needs(needs: &Needs) -> InvalidField {
 pub fn invalid_request(command: &Command) -> InvalidField {
     match command {
         Command::Priority { priority, .. } if invalid_priority(Some(*priority)).is_some() => Some("priority"),
-        Command::Cancel { ids, reason, .. } | Command::Bury { ids, reason } => {
+        Command::Cancel { ids, reason, .. } | Command::Hold { ids, reason } => {
             length_exceeds("ids", ids.len(), MANY).or_else(|| text_exceeds("reason", reason.as_deref(), TEXT_BYTES))
         }
-        Command::Kick { ids } | Command::Priority { ids, .. } | Command::Archive { ids } | Command::Delete { ids } => {
-            length_exceeds("ids", ids.len(), MANY)
-        }
+        Command::Requeue { ids }
+        | Command::Priority { ids, .. }
+        | Command::Archive { ids }
+        | Command::Delete { ids } => length_exceeds("ids", ids.len(), MANY),
         Command::Leases { items, .. } => length_exceeds("items", items.len(), MANY),
         Command::Drain { reason, .. } => text_exceeds("reason", reason.as_deref(), TEXT_BYTES),
         Command::Autoarchive(autoarchive) => (!(1..=MANY).contains(&(autoarchive.limit as usize))).then_some("limit"),
@@ -145,7 +146,7 @@ pub fn invalid_call(action: &LeaseAction) -> InvalidField {
             number_exceeds("delay_ms", *delay_ms, TEN_YEARS_MS)
                 .or_else(|| text_exceeds("reason", reason.as_deref(), TEXT_BYTES))
         }
-        LeaseAction::Bury { reason } => text_exceeds("reason", reason.as_deref(), TEXT_BYTES),
+        LeaseAction::GiveUp { reason } => text_exceeds("reason", reason.as_deref(), TEXT_BYTES),
         LeaseAction::Record(_)
         | LeaseAction::Suspend(_)
         | LeaseAction::With(

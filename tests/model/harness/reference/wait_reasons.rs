@@ -15,7 +15,7 @@ impl Model {
             return vec![WaitReason::Worker(lease.worker.clone())];
         }
         match (job.wait.suspension, job.wait.start) {
-            (Some(Suspension::Failed), _) => vec![WaitReason::Buried],
+            (Some(Suspension::Failed), _) => vec![WaitReason::Failed],
             (Some(Suspension::OnHold), _) => vec![WaitReason::Held],
             (Some(Suspension::Unschedulable), _) => vec![WaitReason::Unschedulable],
             (None, Some(NotBefore::Cluster(_))) => vec![WaitReason::Delay],

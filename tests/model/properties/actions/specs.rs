@@ -33,7 +33,7 @@ pub fn job(run: &mut Run) -> Spec {
     let mut spec = spec();
     spec.policy.retries = pick(random, &[0, 2, 2]);
     spec.policy.backoff_base_ms = pick(random, &[0, 100]);
-    spec.policy.on_failure = pick(random, &[FailureRule::Bury, FailureRule::Error]);
+    spec.policy.on_failure = pick(random, &[FailureRule::Keep, FailureRule::Error]);
 
     if random.random_bool(0.1) {
         spec.queue = pick(random, &GPU_QUEUES).into();

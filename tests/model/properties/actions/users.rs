@@ -104,12 +104,12 @@ pub fn retry(run: &mut Run) {
     let unsuccessful = run.history.jobs.iter().rev().filter(|(_, job)| job.was_unsuccessful);
     let recent: Vec<JobId> = unsuccessful.take(4).map(|(id, _)| *id).collect();
     let Some(&id) = recent.choose(&mut run.random) else { return };
-    change(run, id, Command::Kick { ids: vec![id] });
+    change(run, id, Command::Requeue { ids: vec![id] });
 }
 
 pub fn hold(run: &mut Run) {
     let Some(id) = choose_live_job(run, |_| true) else { return };
-    change(run, id, Command::Bury { ids: vec![id], reason: None });
+    change(run, id, Command::Hold { ids: vec![id], reason: None });
 }
 
 pub fn delete(run: &mut Run) {

@@ -81,7 +81,7 @@ impl Property for FinalRunsHappen {
         for exchange in entry.exchanges {
             let skipped = match exchange.command {
                 // This policy fails a job that no worker can run, even if its final run is due.
-                Command::Tick { .. } if entry.api.buries_impossible_jobs() => None,
+                Command::Tick { .. } if entry.api.holds_impossible_jobs() => None,
                 Command::Tick { .. } => self.running.difference(&self.had_final_run).find(has_failed),
                 Command::Cancel { ids, how, .. } if *how != CancelHow::Force => {
                     let is_skipped =

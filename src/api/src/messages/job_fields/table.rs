@@ -212,10 +212,10 @@ fields!(getters use doc, job, spec; {
         from Counts => doc.parts.counts.releases;
     /// How often the job failed without finishing, or was put on hold.
     buries: u32 = Buries, display [OmitZero, Dedicated],
-        from Counts => doc.parts.counts.buries;
+        from Counts => doc.parts.counts.suspensions;
     /// How often the job was retried on request, or its hold was lifted.
     kicks: u32 = Kicks, display [OmitZero, Dedicated],
-        from Counts => doc.parts.counts.kicks;
+        from Counts => doc.parts.counts.requeues;
     /// The party on whose behalf the job runs.
     tenant: Option<String> = Tenant,
         from Job => &job.shape.tenant;

@@ -72,8 +72,8 @@ async fn explain(context: &CliContext, id: u64, prefix: &str) -> Result<(), CliE
     }
 
     // These are notes, because every line of the output belongs to the job itself.
-    for blocker in blockers::buried_causes(&response) {
-        context.output.note(&blockers::buried_blocker_message(id, blocker));
+    for blocker in blockers::suspended_causes(&response) {
+        context.output.note(&blockers::suspended_blocker_message(id, blocker));
     }
     Ok(())
 }

@@ -30,7 +30,7 @@ pub struct PolicyArgs {
     delete_after: Option<OptionalDuration>,
     /// Put jobs on hold while they are too large for every known worker [default: false]
     #[arg(long = "hold-impossible", value_name = "true|false")]
-    bury_impossible: Option<bool>,
+    hold_impossible: Option<bool>,
     /// Shell command to run when a job fails or a scheduled run cannot be submitted. The command receives a report on
     /// standard input. An empty string removes the command [default: none]
     #[arg(long = "on-failure-run", value_name = "COMMAND", allow_hyphen_values = true)]
@@ -51,7 +51,7 @@ impl PolicyArgs {
             archive_after_ms: self.archive_after.map(milliseconds),
             delete_after_ms: self.delete_after.map(milliseconds),
             pool_timeout_ms: None,
-            bury_impossible: self.bury_impossible,
+            hold_impossible: self.hold_impossible,
             on_failure_run: self.on_failure.map(|command| (!command.trim().is_empty()).then(|| command.into())),
             limit_delay_max_ms: self.limit_delay_max.map(|time| time.as_millis() as u64),
         }
@@ -125,7 +125,7 @@ fn describe(policy: &PolicyView) -> Details {
     details.add("Unfinished jobs", format!("at most {}", policy.live_jobs_max));
     details.add("Archive after", age(policy.archive_after_ms));
     details.add("Delete after", age(policy.delete_after_ms));
-    details.add("Oversized jobs", if policy.bury_impossible { "put on hold" } else { "keep waiting" });
+    details.add("Oversized jobs", if policy.hold_impossible { "put on hold" } else { "keep waiting" });
     details.add("Pool timeout", humanize::duration(policy.pool_timeout_ms));
     details.add("On failure", policy.on_failure_run.as_deref().unwrap_or("no command"));
     details.add("Limit delays", format!("at most {}", humanize::duration(policy.limit_delay_max_ms)));

@@ -153,8 +153,8 @@ mod tests {
     fn troubled() -> StatusSnapshot {
         let baseline = quiet();
         let op = |line: &str| json!([{ "kind": "exec", "args": { "shell": line } }]);
-        let queue = |name: &str, paused: bool, queued: u64, running: u64, buried: u64| {
-            json!({ "name": name, "paused": paused, "counts": { "queued": queued, "running": running, "buried": buried },
+        let queue = |name: &str, paused: bool, queued: u64, running: u64, suspended: u64| {
+            json!({ "name": name, "paused": paused, "counts": { "queued": queued, "running": running, "buried": suspended },
                     "states": { "waiting": queued, "running": running } })
         };
         let mut default = queue("default", false, 230, 8, 6);

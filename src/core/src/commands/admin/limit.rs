@@ -2,7 +2,7 @@
 //! limit of 0 blocks all jobs.
 //!
 //! A job can create its group implicitly (`"etl:5"`, `"smtp:5/s"`). There may be one group per customer, so an implicit
-//! group without live jobs is evicted when there are too many groups. The next submitted or kicked job that needs the
+//! group without live jobs is evicted when there are too many groups. The next submitted or requeued job that needs the
 //! group recreates it. A group is never evicted if an operator set its limit, or if a job relies on the group by
 //! referring to it without a limit.
 //!

@@ -21,7 +21,7 @@ pub fn update_settings(context: &mut ApplyContext, change: &PolicyChange) -> Com
     settings.live_jobs_max = change.live_jobs_max.unwrap_or(settings.live_jobs_max);
     settings.archive_after_ms = change.archive_after_ms.unwrap_or(settings.archive_after_ms);
     settings.delete_after_ms = change.delete_after_ms.unwrap_or(settings.delete_after_ms);
-    settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
+    settings.hold_impossible = change.hold_impossible.unwrap_or(settings.hold_impossible);
     settings.limit_delay_max_ms = change.limit_delay_max_ms.or(settings.limit_delay_max_ms);
     context.state.changes.put(keys::Policy, context.state.settings.clone());
 

@@ -1,5 +1,5 @@
-//! The calls that a lease holder makes: start, touch, finish, release and bury (docs/clients/writing-a-worker.md, The
-//! calls).
+//! The calls that a lease holder makes: start, touch, finish, release and give up (docs/clients/writing-a-worker.md,
+//! The calls).
 //!
 //! Every call includes its lease ID, and only the op's current lease can change anything (P3). Each op stores its last
 //! lease and how that lease terminated. A retry of the terminating call therefore succeeds, even after the job has
@@ -21,7 +21,7 @@ use raftq_types::{
 use crate::{
     commands::{
         admin::limit,
-        bury,
+        hold,
         lease::{
             failure, release, stop,
             success::{self, SuccessReport},
@@ -219,7 +219,7 @@ fn apply_action<'a>(
         LeaseAction::ReleaseWithCause { cause, delay_ms, reason } => {
             release::release(context, target, Some(*cause), *delay_ms, reason.as_deref());
         }
-        LeaseAction::Bury { reason } => bury::bury_leased(context, target, reason.as_deref()),
+        LeaseAction::GiveUp { reason } => hold::give_up(context, target, reason.as_deref()),
 
         LeaseAction::Record(new) => record::record(context, target, StepCall { new, report: run, receipt, history })?,
         LeaseAction::Suspend(new) => {

@@ -51,7 +51,7 @@ fn run_due_work(context: &mut ApplyContext, wall_clock: WallClockTrust) {
     // An expired worker can leave jobs without any worker, so the jobs are checked afterward.
     expire_table_entries(context);
     chunk -= context
-        .run_background_task(BackgroundTask::BuryImpossible, |context| unschedulable::recheck_jobs(context, chunk))
+        .run_background_task(BackgroundTask::HoldImpossible, |context| unschedulable::recheck_jobs(context, chunk))
         .unwrap_or(0);
 
     // While the leader distrusts its wall clock, it must not start, fail or delete jobs by that clock.

@@ -171,9 +171,9 @@ fn obstacle(context: &ApplyContext, claim_context: &ClaimContext, job: &Job) -> 
     let state = &*context.state;
     let claim = claim_context.claim;
 
-    // A claim for any state overrides a delay, a burial and a paused queue, but never a dependency.
+    // A claim for any state overrides a delay, a suspension and a paused queue, but never a dependency.
     let takes_any_state = matches!(claim.wanted, ClaimTarget::AnyState(_));
-    let is_held_back = matches!(job.status(), Status::Delayed | Status::Buried);
+    let is_held_back = matches!(job.status(), Status::Delayed | Status::Suspended);
     if job.status() != Status::Queued && !(takes_any_state && is_held_back) {
         return state.wait_reasons(job.id).first().map(|reason| not_ready_cause(context, reason));
     }
@@ -197,7 +197,7 @@ fn obstacle(context: &ApplyContext, claim_context: &ClaimContext, job: &Job) -> 
 
 fn not_ready_cause(context: &ApplyContext, reason: &WaitReason) -> ClaimCause {
     match reason {
-        WaitReason::Buried => ClaimCause::Failed,
+        WaitReason::Failed => ClaimCause::Failed,
         WaitReason::Held => ClaimCause::OnHold,
         WaitReason::Unschedulable => ClaimCause::Unschedulable,
         WaitReason::Delay => ClaimCause::Delay,

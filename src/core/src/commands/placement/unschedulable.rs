@@ -1,6 +1,6 @@
 //! Rechecks waiting jobs after the workers have changed.
 //!
-//! The `bury_impossible` policy suspends jobs that no known worker can run, and resumes them once a worker can. A job
+//! The `hold_impossible` policy suspends jobs that no known worker can run, and resumes them once a worker can. A job
 //! is checked when it becomes ready. All ready jobs are rechecked when a worker joins, leaves or offers fewer
 //! resources, when needs increase, and when the policy or the pool changes. The next tick performs the recheck in
 //! bounded chunks, and examines classes rather than individual jobs. A departed worker is still considered for a few
@@ -15,7 +15,7 @@ use crate::{
     context::{
         ApplyContext,
         authorized_job::AuthorizedJob,
-        unschedulable::{bury_unschedulable, request_recheck},
+        unschedulable::{request_recheck, suspend_unschedulable},
     },
     state::State,
 };
@@ -29,7 +29,7 @@ fn expire_departed_offers(context: &mut ApplyContext) {
     }
 }
 
-/// Requeues jobs that have become schedulable and buries ready jobs that no worker can run. Changes at most `chunk`
+/// Requeues jobs that have become schedulable and suspends ready jobs that no worker can run. Changes at most `chunk`
 /// jobs, and returns their number.
 pub fn recheck_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
     expire_departed_offers(context);
@@ -37,7 +37,7 @@ pub fn recheck_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
         return 0;
     }
 
-    let schedulable = schedulable_buried_jobs(context.state, chunk);
+    let schedulable = schedulable_suspended_jobs(context.state, chunk);
     for id in &schedulable {
         context.change(AuthorizedJob::system(*id), |job, _| job.wait.suspension = None);
     }
@@ -48,17 +48,17 @@ pub fn recheck_jobs(context: &mut ApplyContext, chunk: usize) -> usize {
     }
 
     let left = chunk - schedulable.len() - stranded.len();
-    let to_bury =
-        if context.state.settings.bury_impossible { unschedulable_jobs(context.state, left) } else { Vec::new() };
-    for id in &to_bury {
-        bury_unschedulable(context, *id);
+    let to_suspend =
+        if context.state.settings.hold_impossible { unschedulable_jobs(context.state, left) } else { Vec::new() };
+    for id in &to_suspend {
+        suspend_unschedulable(context, *id);
     }
 
     // A scan that has used up its chunk may have more to do, so it stays due.
-    if to_bury.len() < left {
+    if to_suspend.len() < left {
         context.state.feasibility_scan.set_due(&mut context.state.changes, false);
     }
-    schedulable.len() + stranded.len() + to_bury.len()
+    schedulable.len() + stranded.len() + to_suspend.len()
 }
 
 /// Returns the first `max` ready jobs that no worker can run.
@@ -66,8 +66,8 @@ fn unschedulable_jobs(state: &State, max: usize) -> Vec<JobId> {
     jobs_of_classes(state, ready_classes(state), |job| state.is_too_large(job)).take(max).collect()
 }
 
-/// Returns the first `max` jobs that were buried as unschedulable and that a worker can now run.
-fn schedulable_buried_jobs(state: &State, max: usize) -> Vec<JobId> {
+/// Returns the first `max` jobs that were suspended as unschedulable and that a worker can now run.
+fn schedulable_suspended_jobs(state: &State, max: usize) -> Vec<JobId> {
     let classes = state.indexes.unschedulable().map(|(_, jobs)| jobs);
     jobs_of_classes(state, classes, |job| state.has_large_enough_worker(job)).take(max).collect()
 }

@@ -12,7 +12,7 @@ use raftq_types::{
 
 use super::{other_work, revision};
 use crate::{
-    commands::{edit, kick},
+    commands::{edit, requeue},
     context::{ApplyContext, authorized_job::AuthorizedJob},
     query::{once, resubmitted_list},
 };
@@ -175,7 +175,7 @@ fn is_retryable(context: &ApplyContext, job: &Job) -> bool {
 /// its old settings, and the API reports the differences.
 fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
     if !context.state.rules().conflict_policies {
-        kick::kick_buried(context, id);
+        requeue::requeue_suspended(context, id);
         return SubmitOutcome::Existing;
     }
 
@@ -186,7 +186,7 @@ fn retry(context: &mut ApplyContext, id: JobId, new: &Spec) -> SubmitOutcome {
     let spec = merged.unwrap_or_else(|| Spec::clone(&old));
     update(context, id, Spec { when: new.when, ..spec }).ok();
 
-    if kick::kick_buried(context, id) { SubmitOutcome::Retried } else { SubmitOutcome::Existing }
+    if requeue::requeue_suspended(context, id) { SubmitOutcome::Retried } else { SubmitOutcome::Existing }
 }
 
 fn replacement(context: &ApplyContext, holder: &Job, new: &Spec) -> Result<Spec, Refusal> {

@@ -152,12 +152,12 @@ pub fn group_outcome(
     (!view.state.dependencies.groups.blocks(group, id)).then(|| accept.group_outcome(worst_status))
 }
 
-/// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
-/// satisfies a dependent that waits for a failure.
+/// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was suspended after a
+/// failure satisfies a dependent that waits for a failure.
 pub fn known_outcome(view: RequestView, on: JobId, accept: FinalStatuses) -> Option<Status> {
     match view.live_job(on) {
         Some(job)
-            if accept.wants_failure() && job.awaits_retry() && view.state.rules().burial_meets_failure_dependencies =>
+            if accept.wants_failure() && job.awaits_retry() && view.state.rules().live_failures_meet_dependencies =>
         {
             Some(Status::Error)
         }

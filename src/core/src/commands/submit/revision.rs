@@ -11,7 +11,7 @@ use raftq_types::{
 
 use super::{files, other_work};
 use crate::{
-    commands::{bury, cancel},
+    commands::{cancel, hold},
     context::{ApplyContext, authorized_job::AuthorizedJob, stream_files},
     query::{resubmitted_list, revisions},
 };
@@ -116,7 +116,7 @@ impl Predecessors {
     /// Call this after the successor was created.
     pub fn replace(self, context: &mut ApplyContext, successor: JobId) {
         if self.0.iter().any(|id| passes_hold_on(context, *id, successor)) {
-            bury::suspend(context, AuthorizedJob::system(successor), Some("the job that it replaces was on hold"));
+            hold::suspend(context, AuthorizedJob::system(successor), Some("the job that it replaces was on hold"));
         }
 
         if let Some(newest) = self.0.iter().max() {

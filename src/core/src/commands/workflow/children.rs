@@ -14,7 +14,7 @@ use raftq_types::{
 
 use super::{cycles, orphans, record::PlannedStep, undo};
 use crate::{
-    commands::{kick, submit},
+    commands::{requeue, submit},
     context::{ApplyContext, batches::Parent},
     rows::workflow::{StepId, StoredChild},
 };
@@ -150,7 +150,7 @@ fn retry(context: &mut ApplyContext, ids: &[JobId]) {
 
     let has_ended = |id: &JobId| context.live_job(*id).is_none_or(|job| job.awaits_retry());
     let ended: Vec<JobId> = ids.iter().copied().filter(has_ended).collect();
-    kick::kick_all(context, &ended);
+    requeue::requeue_all(context, &ended);
 }
 
 /// Makes an open wait follow its children, and delivers the outcomes that they already have.

@@ -11,7 +11,7 @@ use super::retry_from;
 use crate::{
     commands::{
         edit::{self, NeedsIntent},
-        kick::KickAction,
+        requeue::RequeueAction,
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, view::RequestView},
 };
@@ -46,7 +46,7 @@ pub fn check(view: RequestView, id: JobId, edit: &JobEdit, step: &str) -> Result
     }
 
     match retry_from::check(view, id, step)? {
-        (_, KickAction::Nothing(_), ..) => Err(StateCause::NotRestartable.into()),
+        (_, RequeueAction::Nothing(_), ..) => Err(StateCause::NotRestartable.into()),
         (target, ..) => Ok(target),
     }
 }

@@ -18,7 +18,7 @@ use raftq_types::{
 
 use super::{find_step_of, mailbox};
 use crate::{
-    commands::kick::{self, KickAction},
+    commands::requeue::{self, RequeueAction},
     context::{ApplyContext, authorized_job::AuthorizedJob, brief, view::RequestView},
     rows::workflow::StepId,
 };
@@ -27,16 +27,16 @@ pub fn retry_from(context: &mut ApplyContext, id: JobId, step: &str) -> CommandR
     CommandResponse::Jobs(vec![retry_job(context, id, step)])
 }
 
-/// Returns the job, the kick that lets it run, and the positions of the steps to discard.
-pub fn check(view: RequestView, id: JobId, step: &str) -> Result<(AuthorizedJob, KickAction, Range<u32>), Refusal> {
+/// Returns the job, the requeue that lets it run, and the positions of the steps to discard.
+pub fn check(view: RequestView, id: JobId, step: &str) -> Result<(AuthorizedJob, RequeueAction, Range<u32>), Refusal> {
     limits::check_name("from_step", step)?;
     let found = view.find_current(id)?;
     let job = found.job();
 
-    let is_stopped = matches!(job.status(), Status::Buried | Status::Delayed | Status::Error | Status::Canceled);
+    let is_stopped = matches!(job.status(), Status::Suspended | Status::Delayed | Status::Error | Status::Canceled);
     let has_diverged = job.divergence().is_some() && job.lease().is_none();
     if !(is_stopped || has_diverged) || job.is_winding_down() {
-        return Ok((found.authorized(), KickAction::Nothing(brief(job, false)), 0..0));
+        return Ok((found.authorized(), RequeueAction::Nothing(brief(job, false)), 0..0));
     }
 
     let first = find_step_of(view, job, step).ok_or_else(|| StateCause::NoStep { name: step.into() })?.position;
@@ -44,16 +44,16 @@ pub fn check(view: RequestView, id: JobId, step: &str) -> Result<(AuthorizedJob,
     if let Some((_, name)) = job.first_undone().filter(|(undone, _)| *undone < first) {
         return Err(StateCause::StepUndone { name: (&**name).into() }.into());
     }
-    let (target, action) = kick::check_restart(view, job.id)?;
+    let (target, action) = requeue::check_restart(view, job.id)?;
     Ok((target, action, first..end))
 }
 
 fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBrief, Refusal> {
     let (target, action, positions) = check(context.view(), id, step)?;
     let id = target.id();
-    let kicked = kick::carry_out(context, target, action)?;
-    if !kicked.changed || kicked.status.is_final() {
-        return Ok(kicked);
+    let requeued = requeue::carry_out(context, target, action)?;
+    if !requeued.changed || requeued.status.is_final() {
+        return Ok(requeued);
     }
 
     // Signals that no handler has received must not be discarded with their waits.

@@ -5,7 +5,7 @@ use raftq_types::{ids::JobId, job::Job, limits};
 use crate::migrate::replay::implicit_batches::GROUP_IDLE_MS;
 use crate::{
     context::ApplyContext,
-    migrate::replay::kick,
+    migrate::replay::requeue,
     rows::{GroupEntry, UpgradeProgress, keys},
 };
 
@@ -26,7 +26,7 @@ fn count(context: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
     for group in &spec.groups {
         let is_current = age_ms < GROUP_IDLE_MS || context.state.dependencies.groups.is_active(group);
         let is_counted = context.read(keys::Group(group.clone(), job.id)) != Some(GroupEntry::Listed);
-        if !is_current || is_counted || kick::replacement_reason(context.view(), job).is_some() {
+        if !is_current || is_counted || requeue::replacement_reason(context.view(), job).is_some() {
             continue;
         }
         if context.state.rules().batches {

@@ -120,9 +120,9 @@ impl Activity {
     fn of(job: &Job) -> Self {
         match job.status() {
             Status::Delayed => Self::Delayed,
-            Status::Buried if job.awaits_retry() => Self::Failed,
+            Status::Suspended if job.awaits_retry() => Self::Failed,
             Status::Blocked if job.awaits_steps() => Self::Active,
-            Status::Buried | Status::Blocked => Self::Stalled,
+            Status::Suspended | Status::Blocked => Self::Stalled,
             _ => Self::Active,
         }
     }

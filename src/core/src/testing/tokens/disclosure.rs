@@ -40,7 +40,7 @@ fn refusals(replica: &mut TestReplica) -> [[Refusal; 2]; 3] {
     let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![waiting])) };
     [
-        (["cccccccc", "aaaaaaaa"], Command::Kick { ids: vec![ended] }),
+        (["cccccccc", "aaaaaaaa"], Command::Requeue { ids: vec![ended] }),
         (["cccccccc", "aaaaaaaa"], Command::Edit { id: queued, edit: edit.into() }),
         (["vvvvvvvv", "wwwwwwww"], Command::Claim(claim)),
     ]
@@ -51,8 +51,8 @@ fn refusals(replica: &mut TestReplica) -> [[Refusal; 2]; 3] {
 fn rejection_does_not_reveal_hidden_job() {
     let mut replica = replica();
     let taken = Refusal::State(StateCause::UniqueKeyTaken);
-    let [kick, edit, claim] = refusals(&mut replica);
-    assert_eq!(kick, [StateCause::OwnKeyTaken { id: JobId(3) }.into(), taken.clone()]);
+    let [requeue, edit, claim] = refusals(&mut replica);
+    assert_eq!(requeue, [StateCause::OwnKeyTaken { id: JobId(3) }.into(), taken.clone()]);
     assert_eq!(edit, [StateCause::NewKeyTaken { id: JobId(3) }.into(), taken]);
     let causes = [ClaimCause::Dependency { id: JobId(4) }, ClaimCause::HiddenDependency];
     assert_eq!(claim, causes.map(|cause| Refusal::Claim { status: Status::Blocked, cause }));

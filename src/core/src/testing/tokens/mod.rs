@@ -271,17 +271,17 @@ fn key_of_out_of_scope_job_conflicts_for_every_command() {
         CommandResponse::Jobs(vec![Err(taken.clone())])
     );
 
-    // A job that finished while it held the key, and is now kicked.
+    // A job that finished while it held the key, and is now requeued.
     apply_command(&mut replica, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     let ended = submitted(by(&mut replica, "aaaaaaaa", submission_of(keyed("build"))));
     assert_eq!(cancel(&mut replica, "aaaaaaaa", ended), Ok(()));
     apply_command(&mut replica, submission_of(keyed("prod")));
-    let kick = Command::Kick { ids: vec![ended] };
-    assert_eq!(by(&mut replica, "aaaaaaaa", kick), CommandResponse::Jobs(vec![Err(taken)]));
+    let requeue = Command::Requeue { ids: vec![ended] };
+    assert_eq!(by(&mut replica, "aaaaaaaa", requeue), CommandResponse::Jobs(vec![Err(taken)]));
 }
 
 #[test]
-fn resubmission_kicks_only_jobs_that_token_can_modify() {
+fn resubmission_requeues_only_jobs_that_token_can_modify() {
     let mut replica = replica();
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut replica, "cccccccc", &[Role::Operate], &[]);
@@ -289,10 +289,10 @@ fn resubmission_kicks_only_jobs_that_token_can_modify() {
     let job = submitted(apply_command(&mut replica, submission_of(keyed("build"))));
     apply_command(&mut replica, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
     let lease = replica.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
-    let fails = LeaseItem { job, lease, action: LeaseAction::Bury { reason: None } };
+    let fails = LeaseItem { job, lease, action: LeaseAction::GiveUp { reason: None } };
     apply_command(&mut replica, Command::Leases { items: vec![fails], claim: None });
 
-    for (name, status) in [("aaaaaaaa", Status::Buried), ("cccccccc", Status::Queued)] {
+    for (name, status) in [("aaaaaaaa", Status::Suspended), ("cccccccc", Status::Queued)] {
         let again = Command::SubmitOnce { jobs: vec![Ok(keyed("build").into())], atomic: false };
         assert_eq!(submitted(by(&mut replica, name, again)), job);
         assert_eq!(replica.state.job(job).map(|job| job.status()), Some(status), "{name}");

@@ -148,7 +148,7 @@ fn failure_hook_is_limited_to_submitter_scope() {
     token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
 
     for (queue, is_run) in [("default", false), ("build", true)] {
-        let policy = RunPolicy { on_failure: FailureRule::BuryAndRun("x".into()), ..RunPolicy::for_ops(1) };
+        let policy = RunPolicy { on_failure: FailureRule::KeepAndRun("x".into()), ..RunPolicy::for_ops(1) };
         let failed = submitted(by(&mut replica, "aaaaaaaa", submission_of(Spec { policy, ..spec("build") })));
         fail(&mut replica, failed);
         let notice = *replica.state.notices().keys().next().expect("it is to be told");

@@ -10,8 +10,8 @@ fn verbs(id: JobId) -> Vec<Command> {
     let ids = vec![id];
     vec![
         Command::Cancel { ids: ids.clone(), how: CancelHow::Kill, reason: None },
-        Command::Kick { ids: ids.clone() },
-        Command::Bury { ids: ids.clone(), reason: None },
+        Command::Requeue { ids: ids.clone() },
+        Command::Hold { ids: ids.clone(), reason: None },
         Command::Priority { ids: ids.clone(), priority: Priority(7) },
         Command::Archive { ids: ids.clone() },
         Command::Delete { ids },
@@ -19,12 +19,12 @@ fn verbs(id: JobId) -> Vec<Command> {
     ]
 }
 
-/// A queued, a buried, a canceled and an archived job.
+/// A queued, a suspended, a canceled and an archived job.
 fn jobs_of_each_kind(replica: &mut TestReplica, name: &str, queue: &str) -> Vec<JobId> {
     let ids: Vec<JobId> = (0..4).map(|_| submit(replica, name, queue).expect("the queue is in scope")).collect();
-    let bury = Command::Bury { ids: vec![ids[1]], reason: None };
+    let hold = Command::Hold { ids: vec![ids[1]], reason: None };
     let cancel = Command::Cancel { ids: ids[2..].to_vec(), how: CancelHow::Waiting, reason: None };
-    for command in [bury, cancel, Command::Archive { ids: ids[3..].to_vec() }] {
+    for command in [hold, cancel, Command::Archive { ids: ids[3..].to_vec() }] {
         assert!(results(apply_command(replica, command)).iter().all(Result::is_ok));
     }
     ids
@@ -89,14 +89,14 @@ fn out_of_scope_archive_is_unchanged_at_older_levels() {
     let ids = jobs_of_each_kind(&mut replica, "aaaaaaaa", "prod");
     let before = rows(&replica);
 
-    let [queued, buried, canceled, archived] =
+    let [queued, suspended, canceled, archived] =
         &results(by(&mut replica, "bbbbbbbb", Command::Archive { ids: ids.clone() }))[..]
     else {
         panic!("one result for each job")
     };
 
     assert_eq!(*queued, Err(Refusal::NotFinal { status: Status::Queued }));
-    assert_eq!(*buried, Err(Refusal::NotFinal { status: Status::Buried }));
+    assert_eq!(*suspended, Err(Refusal::NotFinal { status: Status::Suspended }));
     assert_eq!(*canceled, Err(Refusal::Denied(Denial::OtherSubmitter { id: ids[2] })));
     assert!(matches!(archived, Ok(JobBrief { changed: false, .. })), "{archived:?}");
     assert_eq!(rows(&replica).rows, before.rows);

@@ -217,7 +217,7 @@ fn lease_request(action: LeaseAction, key: Option<IdempotencyKey>) -> CommandReq
 
 fn outcome() -> (Proposal, PendingResponse) {
     let key = IdempotencyKey { name: "key".into(), number: 1, digest: 1 };
-    Proposal::new(lease_request(LeaseAction::Bury { reason: None }, Some(key)), vec![0; 10])
+    Proposal::new(lease_request(LeaseAction::GiveUp { reason: None }, Some(key)), vec![0; 10])
 }
 
 #[test]

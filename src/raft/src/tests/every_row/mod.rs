@@ -74,7 +74,7 @@ fn full_spec() -> Arc<Spec> {
 }
 
 /// Job 1 is processed and submits job 12, 2 is archived, 3 is unchanged, 4 depends on 3 and 2, 5 is not due, 6 is held,
-/// 7 is delayed, 8 is buried, 9 is run by the pool, and 10 and 11 are only claimed.
+/// 7 is delayed, 8 is suspended, 9 is run by the pool, and 10 and 11 are only claimed.
 fn jobs() -> Command {
     let jobs = [
         spec(|spec| {
@@ -414,16 +414,16 @@ async fn fill(leader: &Node) {
         Command::Cancel { ids: vec![JobId(2)], how: CancelHow::Waiting, reason: Some("why".into()) },
         Command::Cancel { ids: vec![JobId(6)], how: CancelHow::AfterOp, reason: None },
         Command::Archive { ids: vec![JobId(2)] },
-        Command::Bury { ids: vec![JobId(8)], reason: None },
-        Command::Kick { ids: vec![JobId(8)] },
-        Command::Bury { ids: vec![JobId(8)], reason: None },
+        Command::Hold { ids: vec![JobId(8)], reason: None },
+        Command::Requeue { ids: vec![JobId(8)] },
+        Command::Hold { ids: vec![JobId(8)], reason: None },
         // Job 5 has a value in every field, but gets a dedicated row only after a change.
         Command::Priority { ids: vec![JobId(5)], priority: Priority(4) },
         Command::Pause { queue: Some("q".into()), paused: true },
         Command::PauseFor { queue: Some("r".into()), for_ms: 9_000_000 },
         Command::Pool(PoolChange { size: Some(2), active: Some(true), queues: Some(vec!["far".into()]) }),
         Command::Policy(PolicyChange {
-            bury_impossible: Some(true),
+            hold_impossible: Some(true),
             limit_delay_max_ms: Some(9),
             delete_after_ms: Some(Some(9_000_000_000)),
             ..PolicyChange::default()

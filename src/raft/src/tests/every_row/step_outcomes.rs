@@ -14,7 +14,7 @@ pub async fn final_run(leader: &Node) {
     let CommandResponse::Submitted(submitted) = submitted else { panic!("{submitted:?}") };
     let id = submitted[0].as_ref().expect("the job is accepted").id;
     attempt(leader, id, Some(false)).await;
-    propose_ok(leader, Command::Kick { ids: vec![id] }).await;
+    propose_ok(leader, Command::Requeue { ids: vec![id] }).await;
     attempt(leader, id, None).await;
 }
 

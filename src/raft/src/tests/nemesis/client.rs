@@ -282,7 +282,7 @@ impl RandomClient {
                 (Operation::Touch(lease), action)
             }
             1 => (Operation::End(lease, FinishKind::Release), LeaseAction::Release { delay_ms: 0, reason: None }),
-            2 => (Operation::End(lease, FinishKind::Bury), LeaseAction::Bury { reason: None }),
+            2 => (Operation::End(lease, FinishKind::GiveUp), LeaseAction::GiveUp { reason: None }),
             _ => {
                 let result = None;
                 let jobs = Vec::new();
@@ -308,9 +308,9 @@ impl RandomClient {
         let ids = vec![job];
         let (operation, command) = match self.rng.random_range(0..10) {
             0..3 => (Operation::Cancel, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }),
-            3..6 => (Operation::Kick, Command::Kick { ids }),
+            3..6 => (Operation::Requeue, Command::Requeue { ids }),
             6 => (Operation::Delete, Command::Delete { ids }),
-            _ => (Operation::Bury, Command::Bury { ids, reason: None }),
+            _ => (Operation::Hold, Command::Hold { ids, reason: None }),
         };
         self.send_and_record(job, operation, command).await;
     }

@@ -94,7 +94,7 @@ async fn bulk_without_status_selects_eligible_jobs() {
     assert_eq!(counts(&cluster, "bury", json!({ "queue": "q" })).await, [2, 2, 0]);
     assert_eq!(counts(&cluster, "kick", json!({ "queue": "q" })).await, [2, 2, 0]);
 
-    // The same applies to kicking a delayed job.
+    // The same applies to requeuing a delayed job.
     let delayed = cluster.submit(r#"{"kind": "x", "queue": "later", "delay_ms": 3600000}"#).await;
     assert_eq!(counts(&cluster, "kick", json!({ "queue": "later" })).await, [0, 0, 0]);
     assert_eq!(counts(&cluster, "kick", json!({ "queue": "later", "status": "delayed" })).await, [1, 1, 0]);
@@ -125,8 +125,8 @@ async fn bulk_retry_returns_first_response() {
     assert_eq!(first["next"], "2");
     assert_eq!(send("k/0", chunk).await, first);
 
-    let kick = r#"{"do": "kick", "select": {"ids": [3, 77]}}"#;
-    let with_refusal = send("k/1", kick).await;
+    let requeue = r#"{"do": "kick", "select": {"ids": [3, 77]}}"#;
+    let with_refusal = send("k/1", requeue).await;
     assert_eq!(with_refusal["refused"], 1);
     assert_eq!(with_refusal["refusals"][0]["id"], 77);
 
@@ -137,22 +137,22 @@ async fn bulk_retry_returns_first_response() {
     assert_eq!(send("k/2", without_matches).await["matched"], 0);
 
     // An earlier response is still available, including its refusals.
-    assert_eq!(send("k/1", kick).await, with_refusal);
+    assert_eq!(send("k/1", requeue).await, with_refusal);
     cluster.end().await;
 }
 
-/// Kicks the jobs one by one, and returns those for which that succeeded.
-async fn kick_each(cluster: &TestCluster, ids: impl Iterator<Item = u64>) -> Vec<u64> {
-    let mut kicked = Vec::new();
+/// Requeues the jobs one by one, and returns those for which that succeeded.
+async fn requeue_each(cluster: &TestCluster, ids: impl Iterator<Item = u64>) -> Vec<u64> {
+    let mut requeued = Vec::new();
     for id in ids {
         if cluster.job_action(id, "kick").await.status == StatusCode::OK {
-            kicked.push(id);
+            requeued.push(id);
         }
     }
-    kicked
+    requeued
 }
 
-/// A job that is kicked between the selection and the deletion no longer matches. Many rounds make that race likely.
+/// A job that is requeued between the selection and the deletion no longer matches. Many rounds make that race likely.
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_skips_jobs_changed_since_selection() {
     const JOBS: usize = 300;
@@ -168,13 +168,13 @@ async fn bulk_skips_jobs_changed_since_selection() {
         let ids = cluster.submit_all(vec![json!({ "kind": "x", "queue": "q" }); JOBS]).await;
         send("cancel", cancel).await;
 
-        let (deleted, kicked) =
-            tokio::join!(send("delete", delete_canceled), kick_each(&cluster, ids.into_iter().step_by(30)));
+        let (deleted, requeued) =
+            tokio::join!(send("delete", delete_canceled), requeue_each(&cluster, ids.into_iter().step_by(30)));
 
-        for id in &kicked {
+        for id in &requeued {
             assert_eq!(cluster.job(*id).await["status"], "queued");
         }
-        assert_eq!(deleted["changed"], JOBS - kicked.len());
+        assert_eq!(deleted["changed"], JOBS - requeued.len());
         assert_eq!(deleted["refused"], 0);
         assert_eq!(send("delete", delete_canceled).await, deleted, "a retry returns the first response");
         send("rest", delete_rest).await;
@@ -182,9 +182,9 @@ async fn bulk_skips_jobs_changed_since_selection() {
     cluster.end().await;
 }
 
-/// Kicks buried jobs in chunks of one, and returns how many stay buried. The first chunk is sent twice, as if its
-/// response had been lost.
-async fn kick_in_chunks(cluster: &TestCluster, key: &str) -> usize {
+/// Requeues suspended jobs in chunks of one, and returns how many stay suspended. The first chunk is sent twice, as if
+/// its response had been lost.
+async fn requeue_in_chunks(cluster: &TestCluster, key: &str) -> usize {
     let mut request = json!({ "do": "kick", "select": { "status": "buried" }, "limit": 1 });
     let mut response = cluster.post_twice("/v1/jobs/bulk", key, &request.to_string()).await;
     while !response["next"].is_null() {
@@ -196,7 +196,7 @@ async fn kick_in_chunks(cluster: &TestCluster, key: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retried_kick_chunk_returns_same_cursor() {
+async fn retried_requeue_chunk_returns_same_cursor() {
     let cluster = TestCluster::formed(1).await;
     let failed = cluster.submit(r#"{"kind": "x"}"#).await;
     cluster.run(failed, json!({ "outcome": "failure", "exit_code": 1 })).await;
@@ -205,7 +205,7 @@ async fn retried_kick_chunk_returns_same_cursor() {
         cluster.job_action(held, "bury").await.ok();
     }
 
-    assert_eq!(kick_in_chunks(&cluster, "failed").await, 3, "held jobs stay buried while a failed job matches");
-    assert_eq!(kick_in_chunks(&cluster, "aside").await, 0, "held jobs are kicked once no failed job matches");
+    assert_eq!(requeue_in_chunks(&cluster, "failed").await, 3, "held jobs stay buried while a failed job matches");
+    assert_eq!(requeue_in_chunks(&cluster, "aside").await, 0, "held jobs are kicked once no failed job matches");
     cluster.end().await;
 }

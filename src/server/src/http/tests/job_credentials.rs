@@ -165,7 +165,7 @@ async fn apply_after_lease_rejects_job_credential_in_every_mode() {
 
     for mode in ["require", "observe", "off"] {
         cluster.set_auth_mode(mode).await;
-        let hold = Command::Bury { ids: vec![JobId(waiting)], reason: None };
+        let hold = Command::Hold { ids: vec![JobId(waiting)], reason: None };
         cluster.propose(Command::As(command.credential.id().into(), Box::new(hold))).await;
 
         assert_eq!(cluster.get_as(&cluster.admin, &format!("/v1/jobs/{waiting}")).await.ok()["status"], "queued");

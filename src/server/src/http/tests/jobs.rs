@@ -163,13 +163,13 @@ fn percent_encode(text: &str) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_support_every_field_and_type() {
     let cluster = TestCluster::formed(1).await;
-    let buried = cluster.submit(r#"{"shell": "false"}"#).await;
-    let lease = cluster.claim_and_start(buried).await;
-    cluster.call_lease(buried, lease, json!({ "do": "bury", "reason": "why" })).await;
-    let dependent = cluster.submit(&json!({ "shell": "true", "depends": [[buried]] }).to_string()).await;
+    let suspended = cluster.submit(r#"{"shell": "false"}"#).await;
+    let lease = cluster.claim_and_start(suspended).await;
+    cluster.call_lease(suspended, lease, json!({ "do": "bury", "reason": "why" })).await;
+    let dependent = cluster.submit(&json!({ "shell": "true", "depends": [[suspended]] }).to_string()).await;
 
     // A filter on any field with the job's own value finds the job.
-    for id in [buried, dependent] {
+    for id in [suspended, dependent] {
         let job = cluster.job(id).await;
         for (name, value) in leaves("", &job) {
             // For a failed job, filters on `ended_at` use the time of the failure.

@@ -91,7 +91,7 @@ async fn unhold_with_failed_job_lifts_only_holds() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn kick_of_only_holds_continues_after_retried_request() {
+async fn requeue_of_only_holds_continues_after_retried_request() {
     let cluster = TestCluster::formed(1).await;
     submit_held(&cluster).await;
     let last = submit_held(&cluster).await;

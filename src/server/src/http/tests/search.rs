@@ -44,7 +44,7 @@ async fn search_before_and_after_changes_matches_scan() {
     fill_history(&cluster).await;
     assert_searches_match_scan(&cluster).await;
 
-    cluster.propose(Command::Kick { ids: vec![JobId(1), JobId(4_901)] }).await;
+    cluster.propose(Command::Requeue { ids: vec![JobId(1), JobId(4_901)] }).await;
     cluster.propose(Command::Delete { ids: vec![JobId(701), JobId(4_001)] }).await;
     assert_searches_match_scan(&cluster).await;
     cluster.end().await;

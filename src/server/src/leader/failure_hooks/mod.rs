@@ -112,7 +112,7 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     spec.priority = Some(PRIORITY);
     spec.reasons = vec![Reason { source: REASON_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
     // A failed notification job must not trigger another notification.
-    spec.policy.on_failure = FailureRule::BuryAndRun("".into());
+    spec.policy.on_failure = FailureRule::KeepAndRun("".into());
     spec.queue = queue;
 
     if own_command.is_some() {

@@ -225,8 +225,8 @@ async fn pool_registers_on_becoming_leader() {
     let first = fixture.queue.submit_sleep(0.0);
     fixture.queue.wait_for_status(first, Status::Success).await;
 
-    fixture.queue.apply(Command::Policy(PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() }));
-    fixture.queue.wait_for_status(too_large, Status::Buried).await;
+    fixture.queue.apply(Command::Policy(PolicyChange { hold_impossible: Some(true), ..PolicyChange::default() }));
+    fixture.queue.wait_for_status(too_large, Status::Suspended).await;
     assert!(
         fixture.queue.with_state(|state, _| state.workers()["pool-1"].is_pool()),
         "and no heartbeat keeps it there"
@@ -244,7 +244,7 @@ async fn pool_of_removed_node_is_deregistered_after_failover() {
         fixture.queue.apply(Command::Worker(WorkerChange::Pool { id: id.into(), info, resources: machine }));
     }
     poll(|| known("pool-1"), "the pool is in the registry").await;
-    fixture.queue.apply(Command::Policy(PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() }));
+    fixture.queue.apply(Command::Policy(PolicyChange { hold_impossible: Some(true), ..PolicyChange::default() }));
     let large = fixture.queue.submit_sleep_with(0.0, Needs { cores_milli: 4_000, ..Needs::default() }, None);
     fixture.queue.remove_member(3);
     poll(|| !known("pool-3"), "its pool goes, too").await;
@@ -255,7 +255,7 @@ async fn pool_of_removed_node_is_deregistered_after_failover() {
     fixture.queue.set_leader(false);
     fixture.queue.remove_member(2);
     fixture.queue.set_leader(true);
-    fixture.queue.wait_for_status(large, Status::Buried).await;
+    fixture.queue.wait_for_status(large, Status::Suspended).await;
     assert!(known("pool-1"));
     assert!(!known("pool-2"));
     fixture.duties.stop().await;
@@ -361,7 +361,7 @@ async fn at_most_once_job_is_not_rerun_by_same_leader() {
         }
 
         fixture.queue.set_leader(true);
-        fixture.queue.wait_for_status(job, Status::Buried).await;
+        fixture.queue.wait_for_status(job, Status::Suspended).await;
         let runs = fixture.queue.job(job).ops[0].runs().clone();
         assert_eq!(runs.attempts, 1, "another led: {another_led}");
         assert_eq!(runs.lost, 1, "another led: {another_led}");

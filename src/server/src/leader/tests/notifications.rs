@@ -32,7 +32,7 @@ async fn failure_notification_in_fair_queue_runs_first_and_inherits_no_constrain
     constrained.rates.insert("smtp".into(), "1/h".parse().expect("a valid rate"));
     constrained.resources.insert("gpu".into(), 1_000);
     constrained.policy.max_fails = Some(1);
-    constrained.policy.on_failure = FailureRule::BuryAndRun("mail ann".into());
+    constrained.policy.on_failure = FailureRule::KeepAndRun("mail ann".into());
     let failed = submit(constrained);
 
     let gpu = Supplies([("gpu".into(), Supply::Devices(vec![1_000]))].into());
@@ -150,7 +150,7 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
 
     let failing = |kind: &str| {
         let op = OpSpec::new(kind, Payload::Args(Json(r#"{"shell":"true","run_as":"etl"}"#.into())));
-        let policy = RunPolicy { on_failure: FailureRule::BuryAndRun("mail ci".into()), ..RunPolicy::for_ops(1) };
+        let policy = RunPolicy { on_failure: FailureRule::KeepAndRun("mail ci".into()), ..RunPolicy::for_ops(1) };
         let spec = Spec { queue: "build".into(), submitted_by: Some("ci".into()), policy, ..Spec::of_ops(vec![op]) };
         Ok(Arc::new(spec))
     };

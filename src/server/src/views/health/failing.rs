@@ -255,7 +255,7 @@ mod tests {
         let ratio = fail_jobs(&mut queue, 3, 5);
         assert!(warns(&queue, &ratio, 100 * FINAL_FAILURE_MS));
         assert_eq!(error_of(queue.rows(), queue.job(JobId(1), &[])).as_deref(), Some("exit code 7"));
-        queue.apply(Command::Bury { ids: vec![JobId(1), JobId(2)], reason: None });
+        queue.apply(Command::Hold { ids: vec![JobId(1), JobId(2)], reason: None });
         assert!(!warns(&queue, &ratio, 0));
     }
 

@@ -278,7 +278,7 @@ fn token_limit_problem(state: &State, now: WallMs) -> Option<HealthProblemView> 
 
 fn failed_jobs_problem(state: &State, is_visible: impl Fn(&str) -> bool) -> Option<HealthProblemView> {
     let queues = state.queues().filter(|(name, _)| is_visible(name));
-    let failed = queues.map(|(name, counts)| counts[JobStatus::Buried as usize] - state.on_hold_count(name));
+    let failed = queues.map(|(name, counts)| counts[JobStatus::Suspended as usize] - state.on_hold_count(name));
     let text = match failed.sum::<usize>() {
         0 => return None,
         1 => "1 job failed. Retry or cancel it.".to_owned(),
@@ -418,7 +418,7 @@ mod tests {
 
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let on_hold = queue.submit(json!({ "kind": "x" }));
-        queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
+        queue.apply(Command::Hold { ids: vec![on_hold], reason: None });
         assert_eq!(codes(&health(&queue)), [""; 0], "whoever has put a job aside knows of it");
 
         queue.submit(json!({ "kind": "x" }));
@@ -437,13 +437,13 @@ mod tests {
     }
 
     #[test]
-    fn job_buried_by_policy_is_oversized_not_failed() {
+    fn job_suspended_by_policy_is_oversized_not_failed() {
         let mut queue = TestQueue::default();
         queue.register("small", &json!({ "ttl_ms": 60_000, "resources": { "cores": 2, "ram_mb": 1000 } }));
         queue.set_policy(&json!({ "bury_impossible": true }));
 
         let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64 } }));
-        assert_eq!(queue.state().job(id).map(|job| job.status()), Some(JobStatus::Buried));
+        assert_eq!(queue.state().job(id).map(|job| job.status()), Some(JobStatus::Suspended));
 
         let report = health(&queue);
         assert_eq!(codes(&report), vec!["job_too_large"]);

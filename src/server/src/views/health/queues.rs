@@ -57,10 +57,10 @@ pub fn unserved_queue_problems(
         stalled.push((jobs, in_queue(name, HealthProblemView::critical("no_worker", text))));
     }
 
-    // The policy buried these jobs immediately, so there is no grace period.
-    let buried = state.unschedulable_examples().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
-    let buried = buried.filter(|(_, name)| is_visible(name)).take(LISTED_MAX);
-    outliers.extend(buried.map(|(id, name)| oversized_job_problem(state, id, name)));
+    // The policy suspended these jobs immediately, so there is no grace period.
+    let suspended = state.unschedulable_examples().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
+    let suspended = suspended.filter(|(_, name)| is_visible(name)).take(LISTED_MAX);
+    outliers.extend(suspended.map(|(id, name)| oversized_job_problem(state, id, name)));
     outliers.truncate(LISTED_MAX);
 
     let mut problems = largest_problems(stalled, "queues have jobs that no worker serves");

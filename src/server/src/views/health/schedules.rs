@@ -104,7 +104,7 @@ fn unfinished_run(
     let run = state.schedule_run(rows, overlapped).or_else(|| state.schedule_run(rows, schedule.last_job?));
     let id = run.as_ref().and_then(|run| latest_of_chain(rows, run.job)).unwrap_or(overlapped);
 
-    if let Some(job) = state.job(id).filter(|job| job.status() != Status::Buried || job.is_unschedulable()) {
+    if let Some(job) = state.job(id).filter(|job| job.status() != Status::Suspended || job.is_unschedulable()) {
         return Some(BlockingJob { id, submitted_at: run.map_or(job.received_at, |run| run.submitted_at) });
     }
 

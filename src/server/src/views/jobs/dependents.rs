@@ -388,7 +388,7 @@ mod tests {
         let cleanup = queue.submit(after(root.0, &["canceled"]));
         queue.submit(after(cleanup.0, &["success"]));
         let held = queue.submit(after(root.0, &["success"]));
-        queue.apply(Command::Bury { ids: vec![held], reason: None });
+        queue.apply(Command::Hold { ids: vec![held], reason: None });
 
         assert_eq!(count_blocked(&queue, &[root], 5, |_| true), BlockedJobs { count: 5, is_capped: false });
         assert_eq!(count_blocked(&queue, &[root], 2, |_| true), BlockedJobs { count: 2, is_capped: true });

@@ -116,7 +116,7 @@ impl FailureGrouper<'_> {
     fn blocking_failures(&self, view: &StateView, is_visible: impl Fn(&Job) -> bool) -> Vec<JobId> {
         let selection = &self.query.selection;
         let statuses =
-            [Status::Buried, Status::Delayed].into_iter().filter(|status| selection.includes_status(*status));
+            [Status::Suspended, Status::Delayed].into_iter().filter(|status| selection.includes_status(*status));
         let listings = statuses.map(|status| LiveJobFilter { queue: selection.queue.as_deref(), status: Some(status) });
         let newest = view.select(listings, |state, _, listing| {
             Some(state.ids_before(listing, JobId(u64::MAX), SUSPENDED_EXAMINED_MAX))
@@ -180,7 +180,7 @@ impl FailureGrouper<'_> {
         }
 
         read::load_fields(rows, &mut parts, &[Field::ErrorLine]);
-        // A job that was buried without an attempt has no cause to group by.
+        // A job that was suspended without an attempt has no cause to group by.
         let Some((attempt, reason)) = parts.last_attempt().and_then(|last| Some((last, last.fail_reason.as_ref()?)))
         else {
             return;

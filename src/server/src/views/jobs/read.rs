@@ -98,8 +98,8 @@ pub fn blocker_states(state: &State, blockers: &[Blocker]) -> BTreeMap<JobId, Jo
     blockers.iter().filter_map(|blocker| Some((blocker.id, state.job(blocker.id)?.state()))).collect()
 }
 
-pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
-    state.buried_in_awaited_groups(id).into_iter().map(|id| blocker(state, id)).collect()
+pub fn suspended_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
+    state.suspended_in_awaited_groups(id).into_iter().map(|id| blocker(state, id)).collect()
 }
 
 /// Reads a live or finished job from its rows alone.

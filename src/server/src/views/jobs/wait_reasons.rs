@@ -29,7 +29,7 @@ fn to_cause(state: &State, job: &Job, reason: WaitReason) -> WaitCause {
         WaitReason::RunAt => WaitCause::StartTime { until: until() },
         WaitReason::Job(id) => WaitCause::Dependency { job: id.0 },
         WaitReason::Group(name) => WaitCause::Group { group: name.to_string() },
-        WaitReason::Buried => WaitCause::Failed,
+        WaitReason::Failed => WaitCause::Failed,
         WaitReason::Held => WaitCause::OnHold,
         WaitReason::Unschedulable => WaitCause::Unschedulable,
         WaitReason::StartFailed(worker) => WaitCause::ExcludedWorker { worker: worker.into() },

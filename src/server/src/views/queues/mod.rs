@@ -102,7 +102,7 @@ mod tests {
     fn jobs_on_hold_are_counted_separately() {
         let mut queue = TestQueue::default();
         let on_hold = queue.submit(json!({ "kind": "x", "queue": "mail" }));
-        queue.apply(Command::Bury { ids: vec![on_hold], reason: None });
+        queue.apply(Command::Hold { ids: vec![on_hold], reason: None });
         let data = tempfile::tempdir().unwrap();
         let list = queue_list(queue.state(), &History::open(data.path(), 0), 0, None);
         assert_eq!(list.queues[0].counts["buried"], 1);

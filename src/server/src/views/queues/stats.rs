@@ -25,7 +25,7 @@ pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> Sta
     StatsResponse {
         live: live_counts(state),
         live_jobs: state.live_count() as u64,
-        aside: (state.status_counts()[Status::Buried as usize] - state.failed_count()) as u64,
+        aside: (state.status_counts()[Status::Suspended as usize] - state.failed_count()) as u64,
         ended: state.ended_count(),
         states: super::count_by_state(&states),
         totals: totals(state),
@@ -60,10 +60,11 @@ fn totals(state: &State) -> TotalsView {
     }
 }
 
-/// Returns `None` while no jobs are finishing. Buried jobs are excluded because they don't finish without intervention.
+/// Returns `None` while no jobs are finishing. Suspended jobs are excluded because they don't finish without
+/// intervention.
 fn time_to_empty_ms(state: &State, ended_per_s: f64) -> Option<u64> {
-    let buried = state.status_counts()[Status::Buried as usize];
-    let ahead = state.live_count().saturating_sub(buried);
+    let suspended = state.status_counts()[Status::Suspended as usize];
+    let ahead = state.live_count().saturating_sub(suspended);
     (ended_per_s > 0.0).then(|| (ahead as f64 / ended_per_s * 1000.0) as u64)
 }
 

@@ -225,7 +225,7 @@ fn outcome_rejected_in_every_form_drops_lease_locally() {
     });
     let last = requests.take(20).last();
 
-    assert!(matches!(last, Some(LeaseAction::Bury { reason: None })), "{last:?}");
+    assert!(matches!(last, Some(LeaseAction::GiveUp { reason: None })), "{last:?}");
     assert!(table.is_idle());
 }
 

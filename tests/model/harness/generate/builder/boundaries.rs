@@ -47,8 +47,8 @@ fn of_command(command: &mut Command) -> Vec<Number<'_>> {
             items.chain(claim.iter_mut().flat_map(of_claim)).collect()
         }
         Command::Cancel { ids, .. }
-        | Command::Kick { ids }
-        | Command::Bury { ids, .. }
+        | Command::Requeue { ids }
+        | Command::Hold { ids, .. }
         | Command::Archive { ids }
         | Command::Delete { ids } => of_ids(ids).collect(),
         Command::Priority { ids, priority } => of_ids(ids).chain([Number::I64(&mut priority.0)]).collect(),
@@ -140,7 +140,7 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
         LeaseAction::Release { delay_ms, .. } | LeaseAction::ReleaseWithCause { delay_ms, .. } => {
             vec![Number::U64(delay_ms)]
         }
-        LeaseAction::Bury { .. } | LeaseAction::Record(_) | LeaseAction::Suspend(_) => Vec::new(),
+        LeaseAction::GiveUp { .. } | LeaseAction::Record(_) | LeaseAction::Suspend(_) => Vec::new(),
         LeaseAction::With(
             action,
             LeaseActionModifier::FailedSteps(_)

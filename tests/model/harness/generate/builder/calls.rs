@@ -86,8 +86,8 @@ impl RequestBuilder {
                 *priority,
                 LeaseAction::Release { delay_ms: *delay_ms, reason: has_text.then(|| "must go".into()) },
             ),
-            ActionSeed::Bury { has_text, priority } => {
-                with_priority(*priority, LeaseAction::Bury { reason: has_text.then(|| "looks wrong".into()) })
+            ActionSeed::GiveUp { has_text, priority } => {
+                with_priority(*priority, LeaseAction::GiveUp { reason: has_text.then(|| "looks wrong".into()) })
             }
         }
     }

@@ -216,8 +216,8 @@ impl RequestBuilder {
             Step::Cancel { picks, how, has_text } => {
                 Command::Cancel { ids: ids(state, picks), how: *how, reason: reason(*has_text) }
             }
-            Step::Kick(picks) => Command::Kick { ids: ids(state, picks) },
-            Step::Bury { picks, has_text } => Command::Bury { ids: ids(state, picks), reason: reason(*has_text) },
+            Step::Requeue(picks) => Command::Requeue { ids: ids(state, picks) },
+            Step::Hold { picks, has_text } => Command::Hold { ids: ids(state, picks), reason: reason(*has_text) },
             Step::Priority { picks, priority } => {
                 Command::Priority { ids: ids(state, picks), priority: Priority(*priority) }
             }
@@ -289,8 +289,8 @@ fn version(state: &dyn StateView, id: JobId, is_current: bool) -> Index {
 
 fn chunk(state: &dyn StateView, command: Command, selection: Selection) -> Command {
     let (Command::Cancel { ids, .. }
-    | Command::Kick { ids }
-    | Command::Bury { ids, .. }
+    | Command::Requeue { ids }
+    | Command::Hold { ids, .. }
     | Command::Priority { ids, .. }
     | Command::Archive { ids }
     | Command::Delete { ids }) = &command
@@ -312,13 +312,13 @@ fn chunk(state: &dyn StateView, command: Command, selection: Selection) -> Comma
 fn oversized(mut command: Command, has_too_many_items: bool) -> Command {
     const ONE_TOO_MANY: usize = 10_001;
     match &mut command {
-        Command::Cancel { ids, reason, .. } | Command::Bury { ids, reason } if !has_too_many_items => {
+        Command::Cancel { ids, reason, .. } | Command::Hold { ids, reason } if !has_too_many_items => {
             ids.truncate(1);
             *reason = Some(calls::text(4_097));
         }
         Command::Cancel { ids, .. }
-        | Command::Kick { ids }
-        | Command::Bury { ids, .. }
+        | Command::Requeue { ids }
+        | Command::Hold { ids, .. }
         | Command::Priority { ids, .. }
         | Command::Archive { ids }
         | Command::Delete { ids } => ids.resize(ONE_TOO_MANY, ids[0]),
@@ -351,7 +351,7 @@ fn settings(seed: &SettingsSeed) -> PolicyChange {
         archive_after_ms: seed.archive_after.map(|AgeRule(age_ms)| age_ms),
         delete_after_ms: seed.delete_after.map(|AgeRule(age_ms)| age_ms),
         pool_timeout_ms: seed.pool_timeout,
-        bury_impossible: seed.bury_impossible,
+        hold_impossible: seed.hold_impossible,
         limit_delay_max_ms: None,
     }
 }

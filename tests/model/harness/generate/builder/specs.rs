@@ -135,7 +135,7 @@ pub fn failure_command(seed: FailureCommand) -> Arc<str> {
 }
 
 fn policy(seed: &SpecSeed) -> RunPolicy {
-    let then = match seed.bury {
+    let then = match seed.keeps_failed_job {
         None => RunPolicy::for_ops(seed.ops.len()).on_failure.action(),
         Some(true) => OnFailure::Bury,
         Some(false) => OnFailure::Error,

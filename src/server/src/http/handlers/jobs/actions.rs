@@ -45,7 +45,7 @@ pub async fn cancel(JobPath(id): JobPath, WithBody(call, request): WithBody<Canc
 
 pub async fn retry(JobPath(id): JobPath, WithBody(call, request): WithBody<RetryRequest>) -> JsonResult<JobAnswer> {
     match request.into_command(id)? {
-        Command::Kick { .. } => bulk::apply_to_job(&call, "retry", id).await,
+        Command::Requeue { .. } => bulk::apply_to_job(&call, "retry", id).await,
         command => propose_for_job(&call, command).await,
     }
 }
@@ -58,7 +58,7 @@ pub async fn unhold(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAns
 /// Serves the clients of 0.15.0, which have one request for both.
 pub async fn retry_or_unhold(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
-    propose_for_job(&call, Command::Kick { ids: vec![id] }).await
+    propose_for_job(&call, Command::Requeue { ids: vec![id] }).await
 }
 
 pub async fn archive(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
@@ -74,7 +74,7 @@ pub async fn priority(
 }
 
 pub async fn hold(JobPath(id): JobPath, WithBody(call, request): WithBody<HoldRequest>) -> JsonResult<JobAnswer> {
-    propose_for_job(&call, Command::Bury { ids: vec![id], reason: request.reason }).await
+    propose_for_job(&call, Command::Hold { ids: vec![id], reason: request.reason }).await
 }
 
 pub async fn delete(JobPath(id): JobPath, WithBody(call, request): WithBody<DeleteRequest>) -> JsonResult<JobAnswer> {

@@ -260,7 +260,7 @@ impl BulkCall<'_> {
             let has_room = outcome.answer.matched < FORECAST_JOBS_MAX && Instant::now() < pause_at;
             let Some(rest) = rest.filter(|_| has_room && self.request.limit.is_none()) else { break };
 
-            // The first chunk has decided that a kick has something to retry.
+            // The first chunk has decided that a requeue has something to retry.
             self.selection.can_fall_back_to_holds = false;
             chunk = self.selection.chunk(self.call, self.request, rest).await?;
             chunk.chosen.sort_unstable();

@@ -30,8 +30,8 @@ pub struct BulkCursor {
     newest: Option<JobId>,
     /// The call is a cancel that takes waiters before the jobs that they wait for.
     pub takes_waiters_first: bool,
-    /// The call kicks jobs that are on hold. Later chunks and retries cannot derive this, because the jobs that decided
-    /// it have been kicked by then.
+    /// The call requeues jobs that are on hold. Later chunks and retries cannot derive this, because the jobs that
+    /// decided it have been requeued by then.
     pub lifts_holds: bool,
 }
 

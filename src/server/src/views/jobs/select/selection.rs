@@ -86,7 +86,7 @@ impl Purpose {
         match self {
             Self::Show | Self::Logs | Self::Rerun | Self::Delete => true,
             Self::Archive => status.is_final(),
-            Self::Unhold => status == Status::Buried,
+            Self::Unhold => status == Status::Suspended,
             Self::Wait | Self::Cancel | Self::Retry | Self::Hold | Self::Prioritize | Self::Edit => !status.is_final(),
         }
     }
@@ -138,7 +138,7 @@ impl Selection {
     /// Narrows a retry that names no states. A workflow that only awaits its next attempt must not lose its steps.
     pub fn default_to_failed_jobs(&mut self) {
         if self.has_default_states {
-            self.selector.statuses = BTreeSet::from([Status::Buried]);
+            self.selector.statuses = BTreeSet::from([Status::Suspended]);
         }
     }
 
@@ -293,5 +293,5 @@ impl Selection {
 
 /// Returns whether the job has finished, or will not run again without a retry.
 fn has_stopped(job: &Job) -> bool {
-    job.status().is_final() || (job.status() == Status::Buried && !job.is_on_hold())
+    job.status().is_final() || (job.status() == Status::Suspended && !job.is_on_hold())
 }

@@ -23,10 +23,10 @@ const PARTIAL_SEARCH: &str =
 /// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]
 pub struct WhyContext {
-    /// The buried jobs in awaited groups. A group can be arbitrarily large, so only jobs that need intervention are
+    /// The suspended jobs in awaited groups. A group can be arbitrarily large, so only jobs that need intervention are
     /// listed.
-    buried: Vec<Blocker>,
-    buried_states: BTreeMap<JobId, JobState>,
+    suspended: Vec<Blocker>,
+    suspended_states: BTreeMap<JobId, JobState>,
     obstacles: Vec<Obstacle>,
     limit_holders: Vec<String>,
     /// What to do about the job's worker, if it shows no sign of life or is stuck.
@@ -41,10 +41,10 @@ impl WhyContext {
     pub fn collect(view: &impl Stepwise, job: &Job, redaction: &Redaction) -> Self {
         let direct_causes = view.step(|state, rows| {
             let job = state.job(job.id).filter(|current| current.status() == job.status())?;
-            let buried = read::buried_in_awaited_groups(state, job.id);
+            let suspended = read::suspended_in_awaited_groups(state, job.id);
             Some(Self {
-                buried_states: read::blocker_states(state, &buried),
-                buried,
+                suspended_states: read::blocker_states(state, &suspended),
+                suspended,
                 silence: describe_silence(state, job).or_else(|| obstacles::describe_stuck_worker(state, job)),
                 obstacles: obstacles::collect(state, job),
                 limit_holders: limit_holders::describe(state, job.id, &|holder| redaction.is_job_visible(rows, holder)),
@@ -77,9 +77,9 @@ fn describe_silence(state: &State, job: &Job) -> Option<String> {
 /// Builds the explanation for a job that was read with [`Field::WaitReasons`]. The result is a [`WhyResponse`] with
 /// sorted fields.
 pub fn explain_job(rows: &dyn RowReader, parts: &mut JobParts, context: WhyContext, redaction: &Redaction) -> Value {
-    let WhyContext { buried, buried_states, obstacles, limit_holders, silence, successor, root_causes } = context;
-    parts.blocked_by.extend(buried);
-    parts.blocker_states.extend(buried_states);
+    let WhyContext { suspended, suspended_states, obstacles, limit_holders, silence, successor, root_causes } = context;
+    parts.blocked_by.extend(suspended);
+    parts.blocker_states.extend(suspended_states);
     redaction.redact_blockers(rows, parts);
     read::load_fields(rows, parts, &[Field::Ops, Field::Reasons]);
 

@@ -39,7 +39,7 @@ pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> RootCause
         if awaits_group(state, current) {
             group_searches += 1;
             if group_searches <= GROUP_SEARCHES_MAX {
-                blockers.extend(state.buried_in_awaited_groups(current));
+                blockers.extend(state.suspended_in_awaited_groups(current));
             }
         }
         blockers.extend(stalled_children(state, current));
@@ -52,12 +52,12 @@ pub fn find(view: &impl Stepwise, id: JobId, redaction: &Redaction) -> RootCause
         (visited.len() < VISITED_MAX).then_some(())
     });
 
-    let has_skipped_buried = group_searches > 0 && view.step(|state, _| state.is_buried_search_partial());
+    let has_skipped_suspended = group_searches > 0 && view.step(|state, _| state.is_suspended_search_partial());
     roots.sort_unstable();
     roots.truncate(REPORTED_MAX);
     RootCauses {
         listed: view.select(roots, |state, rows, (_, _, id)| describe(state, rows, state.job(id)?, redaction)),
-        is_partial: !pending.is_empty() || group_searches > GROUP_SEARCHES_MAX || has_skipped_buried,
+        is_partial: !pending.is_empty() || group_searches > GROUP_SEARCHES_MAX || has_skipped_suspended,
     }
 }
 

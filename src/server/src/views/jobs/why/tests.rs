@@ -95,9 +95,9 @@ fn unsatisfiable_resource_request_is_reported() {
     assert_eq!(explain_lines(&queue, behind), [general]);
 
     queue.set_policy(&json!({ "bury_impossible": true }));
-    let buried = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 65 } }));
+    let suspended = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 65 } }));
     let not_run = "no known worker has the requested resources";
-    assert_eq!(explain_lines(&queue, buried)[..2], [not_run, "it needs 65 cores; the largest worker has 4"]);
+    assert_eq!(explain_lines(&queue, suspended)[..2], [not_run, "it needs 65 cores; the largest worker has 4"]);
 }
 
 #[test]
@@ -126,10 +126,10 @@ fn finished_job_reports_outcome_and_hint() {
     }
 
     let reason = || Some("not before Monday".into());
-    let bury = |id| Command::Bury { ids: vec![id], reason: reason() };
+    let hold = |id| Command::Hold { ids: vec![id], reason: reason() };
     let cancel = |id| Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: reason() };
     for (command, last) in
-        [(&bury as &dyn Fn(JobId) -> Command, "lift the hold with `raftq unhold ID`"), (&cancel, retry)]
+        [(&hold as &dyn Fn(JobId) -> Command, "lift the hold with `raftq unhold ID`"), (&cancel, retry)]
     {
         let id = queue.submit(json!({ "kind": "x", "reason": "for the report" }));
         queue.apply(command(id));
@@ -356,7 +356,7 @@ fn explain_beyond_search_limit_says_that_it_is_partial() {
 }
 
 #[test]
-fn explain_beyond_buried_limit_says_that_it_is_partial() {
+fn explain_beyond_suspended_limit_says_that_it_is_partial() {
     let mut queue = TestQueue::default();
     let member = queue.submit(json!({ "sleep": 1, "groups": ["g"] }));
     let waiter = queue.submit(json!({ "sleep": 1, "depends": [["group:g", []]] }));
@@ -366,7 +366,7 @@ fn explain_beyond_buried_limit_says_that_it_is_partial() {
     for (ids, is_partial) in [(unrelated, false), (vec![member], true)] {
         // One entry's budget does not cover all jobs.
         for chunk in ids.chunks(500) {
-            queue.apply(Command::Bury { ids: chunk.to_vec(), reason: None });
+            queue.apply(Command::Hold { ids: chunk.to_vec(), reason: None });
         }
         let lines = explain(&queue, waiter, &Redaction::default()).explanation;
         assert_eq!(lines.iter().any(|line| line == PARTIAL_SEARCH), is_partial, "{lines:?}");

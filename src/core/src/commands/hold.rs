@@ -1,5 +1,5 @@
-//! The `bury` command, which puts a job on hold until it is kicked. The lease holder can bury a job, which is treated
-//! as a failure. An operator can bury a job that is not leased, or recall a prefetched job.
+//! Holds, and a lease holder's way to give up, which counts as a failure. An operator can hold a job that is not
+//! leased, or recall a prefetched job.
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
@@ -26,8 +26,8 @@ pub enum HoldAction {
     Suspend,
 }
 
-pub fn bury(context: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> CommandResponse {
-    super::apply_to_each(context, ids, reason, |context, id| bury_one(context, id, reason))
+pub fn hold(context: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> CommandResponse {
+    super::apply_to_each(context, ids, reason, |context, id| hold_one(context, id, reason))
 }
 
 /// Returns the job, and what a hold does with it.
@@ -42,14 +42,14 @@ pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, HoldAction)
     }
 
     // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
-    // be kicked along with all other failed jobs.
+    // be requeued along with all other failed jobs.
     let job = found.require_waiting()?;
     let would_run = job.is_unschedulable() || (job.awaits_retry() && rules.failed_jobs_can_be_held);
-    let is_held = job.status() == Status::Buried && !would_run;
+    let is_held = job.status() == Status::Suspended && !would_run;
     Ok((target, if is_held { HoldAction::Nothing } else { HoldAction::Suspend }))
 }
 
-fn bury_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
+fn hold_one(context: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
     let (target, action) = check(context.view(), id)?;
     match action {
         HoldAction::Nothing => {}
@@ -68,8 +68,8 @@ pub(super) fn suspend(context: &mut ApplyContext, target: AuthorizedJob, reason:
     });
 }
 
-/// Buries a job on behalf of its lease holder.
-pub fn bury_leased(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
+/// Fails a job without a retry, on behalf of its lease holder.
+pub fn give_up(context: &mut ApplyContext, target: AuthorizedJob, reason: Option<&str>) {
     let principal = context.principal.clone();
     context.change(target, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &principal, text));
@@ -77,7 +77,7 @@ pub fn bury_leased(context: &mut ApplyContext, target: AuthorizedJob, reason: Op
             attempt::record(job, writer, Some("buried"), &FinishReport::default());
         }
         let canceling = is_canceling(job);
-        let lease = job.end_lease(LeaseEnd::Buried, writer.clocks.wall);
+        let lease = job.end_lease(LeaseEnd::GivenUp, writer.clocks.wall);
         let ends_compensation = job.is_compensating() && !writer.rules.reliable_compensation;
         if canceling || lease.cancel_after || ends_compensation {
             job.cancel_or_compensate(writer.clocks.wall);

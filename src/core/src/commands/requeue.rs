@@ -1,8 +1,8 @@
-//! The `kick` command, which requeues a buried, delayed, failed or canceled job. A delayed job becomes ready
+//! Serves both `retry` and `unhold`, and requeues a held, delayed, failed or canceled job. A delayed job becomes ready
 //! immediately. Any other job keeps a start time that is still in the future.
 //!
-//! A kicked job waits again for any dependencies that are live. Jobs in one request are kicked in dependency order, so
-//! they run in that order regardless of how the request lists them.
+//! A requeued job waits again for any dependencies that are live. Jobs in one request are requeued in dependency order,
+//! so they run in that order regardless of how the request lists them.
 
 use std::{
     cell::LazyCell,
@@ -37,8 +37,8 @@ use crate::{
     rows::{SubmittedSpec, keys},
 };
 
-/// What a kick does with one job.
-pub enum KickAction {
+/// What a requeue does with one job.
+pub enum RequeueAction {
     Nothing(JobBrief),
     /// The job is prefetched, and would be put on hold when its worker returns it.
     WithdrawHold,
@@ -48,26 +48,26 @@ pub enum KickAction {
     Revive(Box<Job>, Box<[Dependency]>),
 }
 
-pub fn kick(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
+pub fn requeue(context: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
     if !context.state.rules().retry_in_dependency_order {
-        return super::apply_to_each(context, ids, None, kick_one);
+        return super::apply_to_each(context, ids, None, requeue_one);
     }
     if let Err(refusal) = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX) {
         return CommandResponse::Refused(refusal);
     }
-    let mut kicked = BTreeMap::new();
+    let mut requeued = BTreeMap::new();
     for id in dependency_order(context.view(), ids) {
-        let must_wait = !kicked.is_empty() && !context.has_budget();
-        let result = if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| kick_one(context, id)) };
-        kicked.insert(id, result);
+        let must_wait = !requeued.is_empty() && !context.has_budget();
+        let result = if must_wait { Err(POSTPONED) } else { run_job_unit(context, |context| requeue_one(context, id)) };
+        requeued.insert(id, result);
     }
-    CommandResponse::Jobs(ids.iter().map(|id| kicked[id].clone()).collect())
+    CommandResponse::Jobs(ids.iter().map(|id| requeued[id].clone()).collect())
 }
 
-/// Kicks all jobs, regardless of the budget, as a part of another command.
-pub fn kick_all(context: &mut ApplyContext, ids: &[JobId]) {
+/// Requeues all jobs, regardless of the budget, as a part of another command.
+pub fn requeue_all(context: &mut ApplyContext, ids: &[JobId]) {
     for id in dependency_order(context.view(), ids) {
-        drop(run_job_unit(context, |context| kick_one(context, id)));
+        drop(run_job_unit(context, |context| requeue_one(context, id)));
     }
 }
 
@@ -106,7 +106,7 @@ fn dependency_ids(view: RequestView, id: JobId) -> impl DoubleEndedIterator<Item
     deps.into_iter().filter(|dep| dep.group_position().is_none()).map(|dep| dep.on)
 }
 
-pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction), Refusal> {
+pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, RequeueAction), Refusal> {
     let found = view.find_current(id)?;
     if let Some(name) = found.job().undone_step() {
         return Err(StateCause::StepUndone { name: (&**name).into() }.into());
@@ -115,33 +115,33 @@ pub fn check(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction)
 }
 
 /// Like [`check`], for a workflow that discards the steps that it has undone.
-pub fn check_restart(view: RequestView, id: JobId) -> Result<(AuthorizedJob, KickAction), Refusal> {
+pub fn check_restart(view: RequestView, id: JobId) -> Result<(AuthorizedJob, RequeueAction), Refusal> {
     choose_action(view, view.find_current(id)?)
 }
 
-fn choose_action(view: RequestView, found: FoundJob) -> Result<(AuthorizedJob, KickAction), Refusal> {
+fn choose_action(view: RequestView, found: FoundJob) -> Result<(AuthorizedJob, RequeueAction), Refusal> {
     let rules = view.state.rules();
     let target = found.authorized();
 
     let action = match found {
-        FoundJob::Live(job) if is_held_back(view, job) => KickAction::Requeue(check_requeue(view, job)?),
-        FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => KickAction::WithdrawHold,
-        FoundJob::Live(job) => KickAction::Nothing(brief(job, false)),
+        FoundJob::Live(job) if is_held_back(view, job) => RequeueAction::Requeue(check_requeue(view, job)?),
+        FoundJob::Live(job) if job.lease().is_some_and(|lease| lease.hold_after) => RequeueAction::WithdrawHold,
+        FoundJob::Live(job) => RequeueAction::Nothing(brief(job, false)),
         FoundJob::Ended(job)
             if job.status() == Status::Success || (job.archived && !rules.retry_in_dependency_order) =>
         {
-            KickAction::Nothing(brief(&job, false))
+            RequeueAction::Nothing(brief(&job, false))
         }
         FoundJob::Ended(job) => {
             let deps = check_revival(view, &job)?;
             cardinality::check_revived_limits(view, &job)?;
-            KickAction::Revive(job, deps)
+            RequeueAction::Revive(job, deps)
         }
     };
     Ok((target, action))
 }
 
-pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
+pub(super) fn requeue_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief, Refusal> {
     let (target, action) = check(context.view(), id)?;
     carry_out(context, target, action)
 }
@@ -149,13 +149,13 @@ pub(super) fn kick_one(context: &mut ApplyContext, id: JobId) -> Result<JobBrief
 pub(super) fn carry_out(
     context: &mut ApplyContext,
     target: AuthorizedJob,
-    action: KickAction,
+    action: RequeueAction,
 ) -> Result<JobBrief, Refusal> {
     match action {
-        KickAction::Nothing(unchanged) => return Ok(unchanged),
-        KickAction::WithdrawHold => context.change(target, |job, _| current_lease(job).hold_after = false),
-        KickAction::Requeue(deps) => requeue(context, target, deps),
-        KickAction::Revive(job, deps) => revive(context, job, deps)?,
+        RequeueAction::Nothing(unchanged) => return Ok(unchanged),
+        RequeueAction::WithdrawHold => context.change(target, |job, _| current_lease(job).hold_after = false),
+        RequeueAction::Requeue(deps) => requeue_live(context, target, deps),
+        RequeueAction::Revive(job, deps) => revive(context, job, deps)?,
     }
     Ok(context.brief(target.id(), true))
 }
@@ -176,14 +176,14 @@ fn revive(context: &mut ApplyContext, job: Box<Job>, deps: Box<[Dependency]>) ->
     });
 
     reopen::reopen_failed_steps(context, id);
-    counts::update(context, id, |counts| counts.kicks += 1);
+    counts::update(context, id, |counts| counts.requeues += 1);
     Ok(())
 }
 
-/// Returns whether a kick changes a live job. A ready job can still be held back by its excluded workers.
+/// Returns whether a requeue changes a live job. A ready job can still be held back by its excluded workers.
 fn is_held_back(view: RequestView, job: &Job) -> bool {
     match job.status() {
-        Status::Buried | Status::Delayed => true,
+        Status::Suspended | Status::Delayed => true,
         Status::Queued if job.divergence().is_some() => true,
         Status::Queued => view.state.rules().lasting_exclusions && !job.excluded_workers().is_empty(),
         _ => false,
@@ -210,7 +210,7 @@ fn is_future(context: &ApplyContext, time: NotBefore) -> bool {
     }
 }
 
-/// Returns the new dependencies of a live job that can be kicked, unless it keeps its own.
+/// Returns the new dependencies of a live job that can be requeued, unless it keeps its own.
 fn check_requeue(view: RequestView, job: &Job) -> Result<Option<Box<[Dependency]>>, Refusal> {
     let rules = view.state.rules();
     if let Some(id) = job.extras().superseded_by.filter(|_| job.awaits_retry() && !job.has_steps()) {
@@ -226,7 +226,7 @@ fn check_requeue(view: RequestView, job: &Job) -> Result<Option<Box<[Dependency]
     needs_refresh.then(|| satisfiable_deps(view, job)).transpose()
 }
 
-fn requeue(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<Box<[Dependency]>>) {
+fn requeue_live(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<Box<[Dependency]>>) {
     let id = target.id();
     let job = context.live_job(id).expect("the caller has found it");
     let not_before = job.wait.not_before.filter(|time| job.wait.suspension.is_some() && is_future(context, *time));
@@ -250,7 +250,7 @@ fn requeue(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<Box<[
     });
 
     reopen::reopen_failed_steps(context, id);
-    counts::update(context, id, |counts| counts.kicks += 1);
+    counts::update(context, id, |counts| counts.requeues += 1);
 }
 
 /// Returns whether refreshing the job's dependencies would change nothing. A job on hold keeps receiving outcomes, so
@@ -261,10 +261,10 @@ fn has_current_deps(view: RequestView, job: &Job) -> bool {
         && view.state.dependencies.for_job(job.id).iter().all(Dependency::is_pending)
 }
 
-/// Kicks a buried job and returns whether the job can run. The caller must have authorized the request.
-pub fn kick_buried(context: &mut ApplyContext, id: JobId) -> bool {
+/// Requeues a suspended job and returns whether the job can run. The caller must have authorized the request.
+pub fn requeue_suspended(context: &mut ApplyContext, id: JobId) -> bool {
     let Ok(deps) = check_requeue(context.view(), &context.state.live[&id]) else { return false };
-    requeue(context, AuthorizedJob::system(id), deps);
+    requeue_live(context, AuthorizedJob::system(id), deps);
     true
 }
 
@@ -281,9 +281,9 @@ fn satisfiable_deps(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, R
     }))
 }
 
-/// Refreshes the dependencies of a kicked job. The job waits again for live dependencies. A finished dependency retains
-/// its recorded outcome if the job accepted that outcome, and otherwise uses its current outcome. A dependency that was
-/// deleted before its outcome was recorded is dropped.
+/// Refreshes the dependencies of a requeued job. The job waits again for live dependencies. A finished dependency
+/// retains its recorded outcome if the job accepted that outcome, and otherwise uses its current outcome. A dependency
+/// that was deleted before its outcome was recorded is dropped.
 fn refreshed_deps(view: RequestView, job: &Job) -> Box<[Dependency]> {
     let (deps, groups) = stored_deps(view, job);
     let spec = LazyCell::new(|| view.spec(job.id).expect("each job has a spec"));
@@ -349,11 +349,11 @@ fn check_key(view: RequestView, job: &Job) -> Result<(), Refusal> {
     }
 }
 
-/// Returns the new dependencies of a finished job that can be kicked.
+/// Returns the new dependencies of a finished job that can be requeued.
 fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refusal> {
     view.authorize_new_job(&job.shape.queue, job.extras().unique.as_deref())?;
 
-    // The successor has taken over the work, so a kick would run the work twice.
+    // The successor has taken over the work, so a requeue would run the work twice.
     // An old revision of a row would also overwrite the files of the current one, which a resubmission then keeps.
     let is_keyed_row =
         || view.state.rules().keyed_rows && view.spec(job.id).is_some_and(|spec| spec.revision.is_some());
@@ -364,7 +364,7 @@ fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refu
     if let Some(id) = job.successor() {
         return Err(StateCause::Replaced { id }.into());
     }
-    replay::kick::check_not_replaced(view, job)?;
+    replay::requeue::check_not_replaced(view, job)?;
 
     check_key(view, job)?;
     if view.state.dependencies.is_waking(job.id) {
@@ -380,7 +380,7 @@ fn check_revival(view: RequestView, job: &Job) -> Result<Box<[Dependency]>, Refu
     if view.state.rules().retry_in_dependency_order {
         satisfiable_deps(view, job)
     } else {
-        Ok(replay::kick::refreshed_deps(view, job))
+        Ok(replay::requeue::refreshed_deps(view, job))
     }
 }
 

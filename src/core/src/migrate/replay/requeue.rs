@@ -1,4 +1,4 @@
-//! Kicks at earlier feature levels.
+//! Requeues at earlier feature levels.
 
 use raftq_types::{
     job::{Dependency, Job, Status},
@@ -6,13 +6,13 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{kick, submit::depend},
+    commands::{requeue, submit::depend},
     context::view::RequestView,
     query::resubmitted_list::REPLACED_PREFIX,
     rows::keys,
 };
 
-/// Rejects the kick of a job that was replaced at feature level 10.
+/// Rejects the requeue of a job that was replaced at feature level 10.
 pub fn check_not_replaced(view: RequestView, job: &Job) -> Result<(), Refusal> {
     match replacement_reason(view, job).filter(|_| view.state.rules().list_replacement) {
         Some(reason) => Err(Refusal::Conflict { message: format!("{reason}; kick or rerun that one instead").into() }),
@@ -33,7 +33,7 @@ pub fn replacement_reason(view: RequestView, job: &Job) -> Option<Box<str>> {
 /// Refreshes dependencies before feature level 7, where an accepted outcome is retained even if the dependency is
 /// running again.
 pub fn refreshed_deps(view: RequestView, job: &Job) -> Box<[Dependency]> {
-    let (deps, groups) = kick::stored_deps(view, job);
+    let (deps, groups) = requeue::stored_deps(view, job);
     let check_dependency = |dep: &Dependency| match dep.group_position() {
         Some(position) if dep.is_pending() => {
             let spec = view.spec(job.id).expect("each job has a spec");
