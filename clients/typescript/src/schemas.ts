@@ -169,6 +169,7 @@ export type BulkAnswer = {
   next: string | null;
   refusals: Refusal[];
   refused: number;
+  rejected_ids?: number[];
   results?: Record<string, unknown>[];
   skipped_archived?: number;
   skipped_children?: number;
