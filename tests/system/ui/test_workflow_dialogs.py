@@ -70,3 +70,24 @@ def test_edit_arguments_of_workflow_requires_choosing_its_restart(page: Page, no
     node.wait_for("queued", job)
     assert node.field("ops", job)[0][0]["args"] == {"amount": 5}
     assert step_statuses(node, job) == {"log in": "success", "quote": quote}
+
+
+def test_edit_arguments_of_waiting_workflow_offers_steps_only_on_hold(page: Page, node: Node) -> None:
+    job = node.submit(kind="deploy", queue="deploys", args=1)
+    wait_for_approval(node, "staging")
+    page.open(f"jobs/{job}")
+    page.click(".panel button", "Edit")
+    page.fill_dialog("Arguments", "2")
+    page.see_all("dialog option", ["Choose a step", "After the recorded steps"])
+    page.see("dialog .meaning", "on hold first")
+    page.choose_in_dialog("Restart from", "After the recorded steps")
+    page.confirm("Save")
+    page.see("[data-key=input]", "2")
+
+    page.click(".panel button", "Hold")
+    page.see(".panel > header", "on hold")
+    page.click(".panel button", "Edit")
+    page.fill_dialog("Arguments", "3")
+    page.choose_in_dialog("Restart from", "build staging")
+    page.confirm("Save")
+    page.see("#notice", "from step build staging")

@@ -10,15 +10,12 @@ import { jsonBlock, parseTypedJson } from "../shared/json-view.js";
 import { done } from "../shared/notice.js";
 import { render } from "../shared/render.js";
 import { href, jobHref } from "../shared/routes.js";
-import { fetchAllSteps, isUndo, isUndoing, isUndone, STEP_STATUSES } from "./step-queries.js";
+import { fetchAllSteps, isStopped, isUndo, isUndoing, isUndone, STEP_STATUSES } from "./step-queries.js";
 import { StepTimeline, timestamp } from "./step-timeline.js";
 import { restartFrom } from "./workflow-restart.js";
 
 /** @type {Record<RunningStep["status"], JobState>} The color of each status of a step without an outcome. */
 const RUNNING_STATES = { running: "running", retrying: "retrying", interrupted: "failed" };
-
-/** @type {ApiStatus[]} The statuses in which a job can be retried from a step. */
-const RESTARTABLE_STATUSES = ["buried", "delayed", "error", "canceled"];
 
 /** @type {Record<string, string>} */
 const UNDO_LABELS = { pending: "undo pending", done: "undone" };
@@ -162,9 +159,9 @@ async function showAllResults(job, workflow) {
  * @param {Pick<Step, "op" | "name">} step
  */
 function restartButton(job, workflow, step) {
-  const isStopped = RESTARTABLE_STATUSES.includes(job.status) && !job.replaced_by && !isUndoing(workflow);
+  const canRestart = isStopped(job) && !job.replaced_by && !isUndoing(workflow);
   const isCurrent = !isUndo(step) && step.op === job.ops.findIndex((op) => op.status !== "success");
-  return isStopped && isCurrent && changeButton([job], "Retry from here", () => restartFrom(job, workflow, step.name));
+  return canRestart && isCurrent && changeButton([job], "Retry from here", () => restartFrom(job, workflow, step.name));
 }
 
 /**

@@ -1,6 +1,6 @@
 // The field of the edit dialog in which the user chooses where a workflow with new arguments restarts.
 
-import { fetchWorkflow } from "./step-queries.js";
+import { fetchWorkflow, isStopped, isUndoing } from "./step-queries.js";
 import { describeRestart, readHistory } from "./workflow-restart.js";
 
 const KEEP = "keep";
@@ -23,19 +23,20 @@ export async function restartChoice(job, hasNewArguments) {
   if (!workflow?.steps.some(({ op }) => op === currentOp)) return null;
 
   const history = await readHistory(job, workflow);
+  const obstacle = restartObstacle(job, workflow);
   // The steps are keyed by position, because an object would move a name such as "2" to the front.
   const steps = Object.fromEntries(history.steps.map(({ name }, position) => [`step ${position}`, name]));
   const choices = {
     "": "Choose a step",
-    ...steps,
+    ...(!obstacle && steps),
     // With all of its steps, such a workflow would only replay its failure.
-    ...(!workflow.stored_failure && { [KEEP]: "After the recorded steps" }),
+    ...((obstacle || !workflow.stored_failure) && { [KEEP]: "After the recorded steps" }),
   };
 
   /** @param {Record<string, string>} values */
   function explain({ from_step: choice }) {
     if (choice === KEEP) return "The recorded steps keep the results that they got with the old arguments.";
-    return choice && describeRestart([history], steps[choice]);
+    return choice ? describeRestart([history], steps[choice]) : obstacle;
   }
 
   /** @type {RestartChoice["patchOf"]} */
@@ -46,4 +47,15 @@ export async function restartChoice(job, hasNewArguments) {
   }
 
   return { field: { name: "from_step", label: "Restart from", choices, isShown: hasNewArguments, explain }, patchOf };
+}
+
+/**
+ * Returns why the workflow cannot restart from a recorded step, or an empty string if it can.
+ * @param {Job} job
+ * @param {Workflow} workflow
+ */
+function restartObstacle(job, workflow) {
+  if (isUndoing(workflow)) return "The workflow cannot restart from a recorded step while it is undoing its steps.";
+  if (isStopped(job) || workflow.diverged) return "";
+  return "To restart from a recorded step, go back and put the workflow on hold first.";
 }

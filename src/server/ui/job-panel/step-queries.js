@@ -14,6 +14,12 @@ export const STEP_STATUSES = {
   abandoned: ["canceled", "abandoned"],
 };
 
+/** @type {ApiStatus[]} The statuses in which a job can be retried from a step. */
+const RESTARTABLE_STATUSES = ["buried", "delayed", "error", "canceled"];
+
+/** @param {Job} job */
+export const isStopped = (job) => RESTARTABLE_STATUSES.includes(job.status);
+
 /**
  * Returns whether the step records that another step was undone.
  * @param {Pick<Step, "name">} step
