@@ -77,3 +77,13 @@ def test_double_click_on_schedule_action_acts_once(page: Page, node: Node, secon
 
     writes = double_click(page, "main button", "Pause", second_count, lambda: page.see("main button", "Resume"))
     assert writes == ["./v1/schedules/report/pause"]
+
+
+def test_double_click_on_dialog_button_spares_the_page_beneath(page: Page, node: Node, second_count: int) -> None:
+    node.submit_all([{"kind": "train", "queue": "gpu"}] * 30)
+    page.open("jobs")
+    page.click("button", "New job")
+    page.browser.run("test.clicks = 0; document.querySelector('main').addEventListener('click', () => test.clicks++)")
+
+    double_click(page, "dialog button", "Back", second_count, lambda: page.see_none("dialog"))
+    assert page.browser.run("return test.clicks") == 0

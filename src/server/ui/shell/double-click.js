@@ -1,7 +1,7 @@
 // Makes a double click act once.
 //
 // The first click can finish its action and redraw the page before the second arrives, which would then repeat the
-// action, undo it, or hit another button that has moved under the pointer.
+// action, undo it, or hit whatever is now under the pointer, such as the page beneath a dialog.
 
 /** The default of most systems. A longer setting shows in the event's own count of clicks. */
 const DOUBLE_CLICK_MS = 500;
@@ -9,6 +9,7 @@ const DOUBLE_CLICK_PX = 12;
 
 /** @type {MouseEvent | null} */
 let lastAccepted = null;
+let wasOnButton = false;
 
 export function ignoreDoubleClicks() {
   addEventListener("click", filterClick, { capture: true });
@@ -17,11 +18,12 @@ export function ignoreDoubleClicks() {
 
 /** @param {MouseEvent} event */
 function filterClick(event) {
-  if (isOnButton(event) && isRepetition(event)) {
+  if ((wasOnButton || isOnButton(event)) && isRepetition(event)) {
     event.preventDefault();
     event.stopImmediatePropagation();
   } else {
     lastAccepted = event;
+    wasOnButton = isOnButton(event);
   }
 }
 
