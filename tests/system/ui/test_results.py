@@ -109,3 +109,23 @@ def test_sort_and_download_sweep_cover_all_pages_like_the_cli(page: Page, node: 
     page.click("button", "Download CSV")
     exported = node.cli("list", "-g", "g", "--sort", "-result.val.loss", "--format", "csv")
     page.expect(lambda: [file.read_text() for file in tmp_path.glob("g.csv")], [exported])
+
+
+def test_list_function_calls_omits_only_secrets_and_names_filters_that_match(page: Page, node: Node) -> None:
+    def spec(size: int) -> dict[str, object]:
+        config = {"$raftq": "typed", "value": {"depth": size}}
+        secrets = dict.fromkeys(("token", "accessToken", "HF_TOKEN", "tokenValue", "dbpassword"), "hidden")
+        invocation = {"function": "tasks:fit", "args": [config], "kwargs": {"lr": size, "tokenizer": "bpe", **secrets}}
+        return {"kind": "python:tasks:fit", "queue": "gpu", "groups": ["g"], "args": invocation}
+
+    small, _ = node.submit_all([spec(1), spec(2)])
+    page.open("jobs?group=g")
+    page.see_all("th.result", ["depth", "lr", "tokenizer"])
+
+    for path in ("args.args.value.depth", "args.kwargs.lr"):
+        page.see(f"th.result a[title$='use {path}.']")
+        page.search(f"{path} < 2")
+        page.see_jobs(small)
+        page.search("lr < 2")
+        page.see(".empty", "try args.kwargs.lr")
+        page.open("jobs?group=g")

@@ -16,7 +16,7 @@ export function canBeInSweep(job) {
 }
 
 export class SweepColumns {
-  /** @type {{ column: string, heading: string, format: (text: string) => string }[]} */
+  /** @type {{ column: string, heading: string, path?: string | null, format: (text: string) => string }[]} */
   columns = [];
   #route;
 
@@ -40,10 +40,9 @@ export class SweepColumns {
 
     this.columns = headings(columns).map((heading, index) => {
       const column = columns[index];
-      const numbers = previews
-        .map((values) => values.get(column))
-        .flatMap((value) => (value?.isNumber ? value.text : []));
-      return { column, heading, format: numberFormat(numbers) };
+      const cells = previews.flatMap((values) => values.get(column) ?? []);
+      const numbers = cells.filter(({ isNumber }) => isNumber).map(({ text }) => text);
+      return { column, heading, path: cells[0]?.path, format: numberFormat(numbers) };
     });
   }
 
@@ -58,10 +57,11 @@ export class SweepColumns {
 
   headers() {
     const sort = this.#route.query.get("sort");
-    return this.columns.map(({ column, heading }) => {
+    return this.columns.map(({ column, heading, path }) => {
       const order = { [column]: "ascending", [`-${column}`]: "descending" }[sort ?? ""];
       const href = withFilters(this.#route, { sort: order === "ascending" ? `-${column}` : column });
-      const link = h("a", { href, title: `Sort by ${column}` }, h("span.truncate", {}, heading));
+      const title = path ? `Sort by ${heading}. In a search, use ${path}.` : `Sort by ${heading}`;
+      const link = h("a", { href, title }, h("span.truncate", {}, heading));
       return h("th.result", { scope: "col", "aria-sort": order }, link);
     });
   }

@@ -16,10 +16,13 @@ const MAX_PREVIEWS = 100;
 const JOBS_PER_REQUEST = 200;
 
 /** Like a job's title, a list omits the text of these arguments, because it appears on shared screens. */
-const SECRET_NAME = /password|passwd|secret|token|api[_-]?key|authorization|credential/i;
+const SECRET_NAME = /password|passwd|secret|api[_-]?key|authorization|credential/i;
+/** The word must end, in snake case or camel case, because a `tokenizer` is no secret. */
+const TOKEN_NAME = /[Tt]okens?(?![a-z])|TOKENS?(?![A-Z])/;
 const DECIMAL = /^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i;
 
-/** @typedef {{ text: string, isNumber: boolean }} Preview */
+/** @typedef {{ text: string, isNumber: boolean, path: string | null }} Preview */
+/** @typedef {{ column: string, value: unknown, path: string | null }} Cell `path` names the value in a filter. */
 
 /** @type {Map<number, { changedAt: number, previews: Map<string, Preview> }>} */
 const cache = new Map();
@@ -39,21 +42,19 @@ export async function loadPreviews(jobs) {
   const outdated = jobs.filter((job) => cache.get(job.id)?.changedAt !== job.changed_at);
   for (const batch of batches(idsOf(outdated), JOBS_PER_REQUEST)) {
     for (const job of await fetchJobs(batch, "id,changed_at,params,ops")) {
-      const values = [...valuesOf(job)].slice(0, MAX_PREVIEWS);
-      const previews = new Map(values.map(([column, value]) => [column, preview(value)]));
+      const cells = cellsOf(job).slice(0, MAX_PREVIEWS);
+      const previews = new Map(cells.map((cell) => [cell.column, preview(cell)]));
       cache.set(job.id, { changedAt: job.changed_at, previews });
     }
   }
 }
 
 /**
- * Returns the job's values by column. A function's arguments stand in for parameters, as in Python's `map`.
+ * Returns the job's values by column.
  * @param {Pick<Job, "params" | "ops">} job
  */
-export function valuesOf({ params, ops }) {
-  const inputs = flatten("params", params ?? argumentsOf(ops[0]));
-  const shown = inputs.filter(([column, value]) => params || !isText(value) || !SECRET_NAME.test(column));
-  return new Map([...shown, ...flatten("result", ops.at(-1)?.result)]);
+export function valuesOf(job) {
+  return new Map(cellsOf(job).map(({ column, value }) => [column, value]));
 }
 
 /**
@@ -94,32 +95,52 @@ export function headings(columns) {
 }
 
 /**
+ * A function's arguments stand in for parameters, as in Python's `map`.
+ * @param {Pick<Job, "params" | "ops">} job
+ */
+function cellsOf({ params, ops }) {
+  const inputs = params ? flatten("params", params, "params") : argumentsOf(ops[0]).filter((cell) => !isSecret(cell));
+  return [...inputs, ...flatten("result", ops.at(-1)?.result, "result")];
+}
+
+/** @param {Cell} cell */
+function isSecret({ column, value }) {
+  return isText(value) && (SECRET_NAME.test(column) || TOKEN_NAME.test(column));
+}
+
+/**
  * @param {Op} op
- * @returns {unknown}
+ * @returns {Cell[]}
  */
 function argumentsOf({ kind, args }) {
-  if (isCommand(kind) || kind === "sleep") return null;
+  if (isCommand(kind) || kind === "sleep") return [];
 
   const call = /** @type {{ args?: unknown, kwargs?: object }} */ (args ?? {});
   const pythonArgs = kind.split(":")[0] === "python" && Array.isArray(call.args) ? call.args : null;
-  const positional = (pythonArgs ?? [args]).map(unwrap);
-  const keywords = pythonArgs ? call.kwargs : {};
+  const positional = pythonArgs ?? [args];
+  const keywords = pythonArgs ? flatten("params", call.kwargs, "args.kwargs") : [];
 
+  // A filter cannot name one element of a list.
   if (positional.length !== 1)
-    return { ...Object.fromEntries(positional.map((value, index) => [`argument ${index + 1}`, value])), ...keywords };
-  return { ...(isRecord(positional[0]) ? positional[0] : { argument: positional[0] }), ...keywords };
+    return [...positional.flatMap((value, index) => flatten(`params.argument ${index + 1}`, value, null)), ...keywords];
+  const column = isRecord(unwrap(positional[0])) ? "params" : "params.argument";
+  return [...flatten(column, positional[0], pythonArgs ? "args.args" : "args"), ...keywords];
 }
 
 /**
  * @param {string} column
  * @param {unknown} wrapped
- * @returns {[string, unknown][]}
+ * @param {string | null} wrappedPath
+ * @returns {Cell[]}
  */
-function flatten(column, wrapped) {
+function flatten(column, wrapped, wrappedPath) {
   const value = unwrap(wrapped);
+  const path = wrappedPath && (value === wrapped ? wrappedPath : `${wrappedPath}.value`);
   if (value === null || value === undefined) return [];
-  if (!isRecord(value)) return [[column, value]];
-  return Object.entries(value).flatMap(([key, member]) => flatten(`${column}.${key}`, member));
+  if (!isRecord(value)) return [{ column, value, path }];
+  return Object.entries(value).flatMap(([key, member]) =>
+    flatten(`${column}.${key}`, member, path && `${path}.${key}`),
+  );
 }
 
 /**
@@ -139,10 +160,10 @@ function isRecord(value) {
 }
 
 /**
- * @param {unknown} value
+ * @param {Cell} cell
  * @returns {Preview}
  */
-function preview(value) {
+function preview({ value, path }) {
   const text = shorten(plain(value));
-  return { text, isNumber: !isText(value) && DECIMAL.test(text) };
+  return { text, isNumber: !isText(value) && DECIMAL.test(text), path };
 }
