@@ -47,6 +47,20 @@ def test_edit_retention_that_deletes_jobs_counts_them_and_asks(page: Page, node:
     page.expect(lambda: [job["id"] for job in node.get("jobs?archived=true&fields=id")["jobs"]], kept)
 
 
+def test_edit_archiving_says_what_happens_to_deletion(page: Page, node: Node) -> None:
+    node.request("PUT", "policy", {"delete_after_ms": 2 * DAY_MS})
+    edit_policy(page, "archive_after_ms")
+    page.fill("dialog input", "1d")
+    assert "delet" not in page.see("dialog .meaning", "archived 1 day after")
+    page.fill("dialog input", "3d")
+    page.see("dialog .meaning", "delays the deletion after 2 days until then")
+    page.fill("dialog input", "never")
+    page.see("dialog .meaning", "stops the deletion after 2 days")
+
+    page.confirm("Save")
+    page.see_all(".policy [data-key$=_after_ms] b", ["never", "2 d, if archived"])
+
+
 def test_edit_policy_reads_grouped_digits_and_names_fields_by_label(page: Page, node: Node) -> None:
     edit_policy(page, "live_jobs_max")
     page.fill("dialog input", "2,5\n")

@@ -1,7 +1,7 @@
 // The cards of the Cluster view that show and change settings: submissions, access and the policy.
 
 import { ask } from "../shared/api.js";
-import { button, capitalize, card } from "../shared/controls.js";
+import { button, card } from "../shared/controls.js";
 import { confirm, count, digits, form, h, when } from "../shared/dom.js";
 import { guarded } from "../shared/permissions.js";
 import { change } from "../shared/settings.js";
@@ -178,7 +178,28 @@ function periodRule(policy, name, title) {
   }
 
   const field = { label: 'Period, or "never"', hint: "30d", value, explain };
-  return { name, title, text: capitalize(value), field, toValue };
+  const isDelayed = name === "delete_after_ms" && delaysDeletion(policy.archive_after_ms ?? null, ms);
+  return { name, title, text: isDelayed ? `${value}, if archived` : value, field, toValue };
+}
+
+/**
+ * Only archived jobs are deleted. A period of `null` means never.
+ * @param {number | null} archiveMs
+ * @param {number | null} deleteMs
+ */
+function delaysDeletion(archiveMs, deleteMs) {
+  return deleteMs !== null && (archiveMs === null || archiveMs > deleteMs);
+}
+
+/**
+ * @param {number | null} archiveMs
+ * @param {number | null} deleteMs
+ */
+function describeDelay(archiveMs, deleteMs) {
+  if (deleteMs === null || !delaysDeletion(archiveMs, deleteMs)) return "";
+  const deletion = `the deletion after ${inWords(deleteMs)}`;
+  const effect = archiveMs === null ? `stops ${deletion}` : `delays ${deletion} until then`;
+  return ` This ${effect}, because only archived jobs are deleted.`;
 }
 
 /**
@@ -195,7 +216,8 @@ async function previewPeriod(policy, name, text) {
   const rule = periodMs === null ? `never ${outcome}` : `${outcome} ${inWords(periodMs)} after they finish`;
   const lowersArchiveAge = name === "delete_after_ms" && preview.archive_after_ms !== policy.archive_after_ms;
   const sideEffect = lowersArchiveAge ? " This also lowers the period for archiving to the same value." : "";
-  return { periodMs, meaning: `Jobs are ${rule}.${sideEffect}`, deleted: preview.would_delete };
+  const delay = name === "archive_after_ms" ? describeDelay(periodMs, policy.delete_after_ms ?? null) : "";
+  return { periodMs, meaning: `Jobs are ${rule}.${sideEffect}${delay}`, deleted: preview.would_delete };
 }
 
 /** @param {Rule} rule */
