@@ -125,7 +125,8 @@ def test_list_after_resubmission_and_prune_has_only_current_rows(page: Page, nod
         table = ("--table", "rows.csv", "--key", "n", "--prune")
         jobs = [int(job) for job in node.cli("submit", "-g", "g", *table, "--shell", script, directory=tmp_path).split()]
         node.wait_for("success", *jobs[:2])
-        node.wait_for("buried", *jobs[2:])
+        if jobs[2:]:
+            node.wait_for("buried", *jobs[2:])
         return jobs
 
     old = submit("1234", 0.1)
@@ -145,6 +146,12 @@ def test_list_after_resubmission_and_prune_has_only_current_rows(page: Page, nod
     page.open("jobs?group=g")
     assert would_change(node, "retry", "-g", "g", "--state", "failed") == 1
     retry_group(page, [failed])
+
+    kept, _ = submit("12", 0.9)
+    page.open(f"jobs/{kept}")
+    assert "no longer counts" not in page.see(".panel", f"Job {kept}", "Result")
+    submit("2", 0.9)
+    page.see(".panel .callout", "no longer counts")
 
 
 def test_retry_group_after_archive_includes_archived_failures(page: Page, node: Node) -> None:

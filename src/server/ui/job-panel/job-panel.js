@@ -192,11 +192,24 @@ async function fetchJob(id) {
     const isCurrent = (await fetchJobs([id], "id", { members: "current" })).length > 0;
     /** @type {Job} */
     const job = await ask(`/v1/jobs/${id}`);
-    return isCurrent || job.continued_as ? job : { ...job, isReplaced: true };
+    const isReplaced = !job.continued_as && (!isCurrent || (await isReplacedSuccess(job)));
+    return isReplaced ? { ...job, isReplaced } : job;
   } catch (error) {
     if (error instanceof Refusal && error.code === "not_found") return null;
     throw error;
   }
+}
+
+/**
+ * Only a group's list omits a replaced job that has succeeded.
+ * @param {Job} job
+ */
+async function isReplacedSuccess({ id, state, groups: [group] }) {
+  if (state !== "succeeded" || !group) return false;
+  /** @param {string} members */
+  const isListed = async (members) => (await fetchJobs([id], "id", { group, members })).length > 0;
+  // The name can also mean another user's group, which never had the job.
+  return !(await isListed("current")) && isListed("all");
 }
 
 /**
