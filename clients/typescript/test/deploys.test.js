@@ -3,7 +3,9 @@
 import assert from "node:assert/strict";
 import { AsyncLocalStorage } from "node:async_hooks";
 import { createHash } from "node:crypto";
+import { stat } from "node:fs/promises";
 import { after, before, describe, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { defineJob, PermanentError, RunEndedError, Snooze } from "raftq";
 import { checkReplays } from "raftq/testing";
 import { digestOf } from "../dist/workflow/encode.js";
@@ -65,6 +67,81 @@ describe("deploys", { concurrency: true }, () => {
     assert.deepEqual(await read(), stored);
     assert.equal(await raftq.countJobs({ queue: flow.defaults.queue }), 1);
   });
+
+  test("check_replays_waits_for_a_timer_that_follows_other_work", async (t) => {
+    let delayMs = 0;
+    const handler = (job) => {
+      const branch = stat(".").then(() => sleep(delayMs));
+      return Promise.all([job.waitFor("go"), branch.then(() => job.step("mail", nothing))]);
+    };
+    const { raftq, flow, worker } = startWorkflow(t, cluster, handler, { pendingWorkTimeoutMs: 50 });
+    const job = await raftq.submit(flow);
+    await until(async () => (await raftq.request("GET", `/v1/jobs/${job.id}/history`)).steps.length === 2);
+    await worker.stop();
+
+    // A replay that sees no pending work diverges after one second.
+    delayMs = 1_300;
+    const checked = raftq.worker().handle(flow, (_, job) => handler(job));
+    assert.equal(await checkReplays(checked, { queue: flow.defaults.queue }), 1);
+  });
+
+  test("return_or_continue_first_lets_other_branches_receive_their_steps", async (t) => {
+    const effects = [];
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      if (job.payload === "next") return "done";
+      let hasCaught = false;
+      const branch = async () => {
+        await job.step("book", () => until(() => hasCaught));
+        await job.step("mail", () => (job.attempt === 1 ? Promise.reject(new Snooze(0)) : effects.push(job.payload)));
+        await job.sleep("dropped", DAY_MS);
+      };
+      await Promise.all([branch(), job.step("pay", decline)]).catch(() => (hasCaught = true));
+      return job.payload === "return" ? "done" : job.continueAs(flow.with("next"));
+    });
+    for (const ending of ["return", "continue"])
+      assert.equal(await (await raftq.submit(flow, ending)).result(), "done");
+    assert.deepEqual(effects, ["return", "continue"]);
+  });
+
+  test("fail_step_of_a_leftover_branch_fails_the_job_and_undoes", async (t) => {
+    const undone = [];
+    const ship = (job) => job.step("ship", decline, { undo: () => undone.push(job.payload) });
+    const branch = async (job) => [await job.step("pack", nothing), await ship(job)];
+    const handlers = {
+      branch: (job) => void branch(job),
+      step: (job) => void ship(job),
+      continuation: (job) => (void branch(job), job.continueAs(flow.with("next")).catch(nothing)),
+    };
+    const { raftq, flow } = startWorkflow(t, cluster, (job) => handlers[job.payload](job));
+    for (const name of Object.keys(handlers)) {
+      await assert.rejects((await raftq.submit(flow, name)).result(), { reason: "step_failed", error: /declined/ });
+    }
+    assert.deepEqual(undone, Object.keys(handlers));
+  });
+
+  for (const [outcome, book] of Object.entries({
+    timed_out: (job, code, undo) => job.step("book", code, { undo, timeLimitMs: 1 }),
+    abandoned: (job, code, undo, started) =>
+      job.race({ book: job.step("book", code, { undo }), other: job.step("other", () => until(started)) }),
+  })) {
+    test(`undo_${outcome}_step_follows_the_end_of_its_code`, async (t) => {
+      const events = [];
+      const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+        const code = async () => {
+          events.push("started");
+          await aborted(job.signal);
+          // An undo that does not wait gets the time to overtake this code.
+          await sleep(500);
+          events.push("booked");
+        };
+        const undo = () => events.push("undone");
+        await book(job, code, undo, () => events.length > 0);
+        await job.step("pay", decline);
+      });
+      await assert.rejects((await raftq.submit(flow)).result(), { reason: "step_failed" });
+      assert.deepEqual(events, ["started", "booked", "undone"]);
+    });
+  }
 
   test("throw_step_error_undoes_only_if_every_cause_is_one", async (t) => {
     const wrappers = {
@@ -145,7 +222,7 @@ describe("deploys", { concurrency: true }, () => {
     const [effects, undone] = [[], []];
     const misuses = {
       'not received the steps "a", "b"': (job) =>
-        ["a", "b"].forEach(async (item) => await job.step(item, () => effects.push(item))),
+        void Promise.all([job.step("a", () => effects.push("a")), job.child("b", flow.with("child"))]),
       '"message-0" is still waiting': async (job) => {
         for (const turn of [0, 1]) {
           await Promise.race([job.waitFor(`message-${turn}`, { signalName: "message" }), job.sleep(`idle-${turn}`, 1)]);

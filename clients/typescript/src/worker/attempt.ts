@@ -191,7 +191,7 @@ export class Attempt implements ActiveJob {
   }
 
   onStopping(): void {
-    this.#run?.onStopping();
+    this.#run?.scheduler.scheduleTurn();
   }
 
   onRecalled(): void {
@@ -215,7 +215,7 @@ export class Attempt implements ActiveJob {
   /** Whether the job does not run again after this failure. */
   isFinalFailure({ retryable, raisedByHandler }: FailureOutcome): boolean {
     if (!retryable) return true;
-    if (this.failures < (this.#run?.ownRetries ?? this.retries)) return false;
+    if (this.failures < (this.#run?.actions.ownRetries ?? this.retries)) return false;
     return raisedByHandler === true || !this.#run?.earnsFinalRun;
   }
 
@@ -236,6 +236,7 @@ export class Attempt implements ActiveJob {
           runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
         const result = scope.run({ jobId: this.id, owner: undefined, isCheck: this.#session.isCheck }, run);
         const passive = this.#run?.passive;
+        if (passive) this.#scope.catchRejections(() => undefined);
         if (passive) passive.watch(result);
         else void this.#toOutcome(result).then(resolve);
       });
@@ -315,6 +316,7 @@ export class Attempt implements ActiveJob {
       timesOutAt: () => this.#timeLimitStartedAt + (this.#grant.op.timeout_ms ?? Infinity),
       resumePatiently: (ms) => this.#resumePatiently(ms),
       expectRejections: () => this.#scope.expectRejections(),
+      catchRejections: (listener) => this.#scope.catchRejections(listener),
       log: (text) => this.#send({ type: "log", slot, text: truncate(text) }),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
@@ -366,7 +368,9 @@ export class Attempt implements ActiveJob {
 
   /** Returns the attempt's outcome, which is the handler's only if no step has ended the run. */
   async #concludeRun(run: WorkflowRun, handlerOutcome: Outcome): Promise<Outcome> {
-    const stepFailed = !run.interruption && isCausedBy(StepFailedError, this.failureCause);
+    if (run.interruption?.isUncaught) handlerOutcome = this.#toFailure(run.interruption.cause);
+    const stepFailed =
+      (!run.interruption || run.interruption.isUncaught === true) && isCausedBy(StepFailedError, this.failureCause);
     if (stepFailed) run.checkHistory();
     else if (!run.interruption && handlerOutcome.type === "success") run.checkSuccess("finish the job");
     else if (!isCausedBy(RunEndedError, this.failureCause)) run.suspension.onLateProgress();
@@ -382,11 +386,13 @@ export class Attempt implements ActiveJob {
     }
 
     if (interruption) this.failureCause = interruption.cause;
-    const outcome = interruption
-      ? (interruption.outcome ?? this.#toFailure(interruption.cause))
-      : this.#markRaised(handlerOutcome);
-    if (outcome.type === "suspension") return outcome;
-    await run.commitRunningSteps();
+    const outcome =
+      interruption && !interruption.isUncaught
+        ? (interruption.outcome ?? this.#toFailure(interruption.cause))
+        : this.#markRaised(handlerOutcome);
+    if (outcome.type !== "suspension") await run.commitRunningSteps();
+    // This report begins the undos, and none of them should overtake the code of its step.
+    if (stepFailed || this.#isRecalled) await run.suspension.outlast(run.actions.undoableCode, this.#jobSignal);
     if (outcome.type !== "failure") return outcome;
     return { ...outcome, failedSteps: [...run.failedSteps], stepFailed, undos: run.takeNewUndos() };
   }
@@ -418,9 +424,11 @@ export class Attempt implements ActiveJob {
   }
 
   async #callHandler({ definition: { schema }, handler }: Registration): Promise<unknown> {
-    const call = (): unknown => {
+    const call = async (): Promise<unknown> => {
       if (this.#work.isWatchedFromStart) this.#work.beginTurn();
-      return runAs(this.#scope, () => handler(this.payload, this));
+      const result = await runAs(this.#scope, () => handler(this.payload, this));
+      if (this.#run) await this.#run.leftovers.receive();
+      return result;
     };
     // Middleware can start a timer right after it has called `next`, and that timer is not the handler's work.
     if (this.#work.isWatchedFromStart) await Promise.resolve();

@@ -56,13 +56,13 @@ export class StepAction {
     return this.#controller.signal;
   }
 
-  /** Calls `onEnd` once, unless the action is discarded first. */
-  start(onEnd: (end: ActionEnd) => void): void {
+  /** Calls `onEnd` once, unless the action is discarded first. Resolves when the code has ended, which can be later. */
+  start(onEnd: (end: ActionEnd) => void): Promise<void> {
     const { timeLimitMs = Infinity } = this.options;
     this.#onEnd = onEnd;
     this.startedAt = monotonicNow();
     if (timeLimitMs <= MAX_TIMER_MS) this.#timer = setTimeout(() => this.#timeOut(), timeLimitMs);
-    void this.#run().then((end) => (this.elapsedMs > timeLimitMs ? this.#timeOut() : this.#end(end)));
+    return this.#run().then((end) => (this.elapsedMs > timeLimitMs ? this.#timeOut() : this.#end(end)));
   }
 
   abort(reason: Error): void {

@@ -28,6 +28,8 @@ export class StepActions {
   #graceEndsAt = Infinity;
   /** The steps whose errors in this run earn a retry. */
   readonly retrying = new Set<string>();
+  /** The ends of the code that has an undo, even if its step has timed out or lost a race. */
+  readonly undoableCode: Promise<void>[] = [];
   /** The steps that have failed in earlier runs, by name. */
   readonly #backoffs = new Map<string, { failures: number; dueAt: number }>();
   /** The actions that are in backoff, ready to start, and awaiting an outcome, respectively. */
@@ -152,10 +154,11 @@ export class StepActions {
   #start(action: StepAction): void {
     this.#unstarted.delete(action.name);
     this.#started.set(action.name, action);
-    action.start((end) => {
+    const code = action.start((end) => {
       if (!action.calledStep) this.#onEnded(action, end);
       this.listener.onEnded();
     });
+    if (action.options.undo) this.undoableCode.push(code);
   }
 
   /** An action that ends the attempt stays in `#started`, so that the cluster applies its retries. */

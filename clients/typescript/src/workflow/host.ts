@@ -44,6 +44,8 @@ export interface WorkflowHost {
   resumePatiently(patienceMs: number): void;
   /** Keeps the rejections that follow from the end of the run from counting as unhandled. */
   expectRejections(): void;
+  /** Diverts the unhandled rejections of the handler's code from the process, or stops doing so. */
+  catchRejections(listener: ((error: unknown) => void) | undefined): void;
   /** Appends a line to the job's log, even during a replay. */
   log(text: string): void;
   /** Stops waiting for the handler. */
@@ -53,6 +55,8 @@ export interface WorkflowHost {
 /** Why a run ended before its handler did. On its own, `cause` is treated as an error from the handler. */
 export interface Interruption {
   cause?: unknown;
+  /** Whether `cause` has ended a branch that outlived the handler. */
+  isUncaught?: boolean;
   outcome?: Outcome;
   /** The spec of the job that takes over. */
   continuation?: Promise<string>;

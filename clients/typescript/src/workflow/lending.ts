@@ -23,8 +23,9 @@ export class SlotLoan {
     private readonly scheduler: StepScheduler,
   ) {}
 
-  get isOverdue(): boolean {
-    return this.#deadline !== undefined && monotonicNow() >= this.#deadline;
+  /** Whether the job should continue in another run. */
+  get mustYield(): boolean {
+    return this.host.isStopping() || monotonicNow() >= (this.#deadline ?? Infinity);
   }
 
   lendWhenDue(): void {

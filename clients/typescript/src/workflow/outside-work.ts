@@ -35,6 +35,8 @@ export class OutsideWork {
   static #turn: { owner: OutsideWork; before: ResourceCounts } | undefined;
   /** False for a handler that was not expected to call a step. */
   isWatchedFromStart = false;
+  /** Stays true after the work has ended, because it can lead to other work that no turn sees. */
+  hasEverStarted = false;
   /** The resources that the handler has started and that may still be active. */
   readonly #started: ResourceCounts = new Map();
   readonly #timers = new Set<Timer>();
@@ -54,6 +56,7 @@ export class OutsideWork {
       const added = count - (turn.before.get(type) ?? 0);
       if (added > 0) started.set(type, (started.get(type) ?? 0) + added);
     }
+    turn.owner.hasEverStarted ||= started.size > 0;
   }
 
   /** Whether the client has caused the handler's current code to run. */

@@ -21,10 +21,11 @@ import { StepActions } from "./actions.js";
 import { StepCalls, type StepRequest } from "./calls.js";
 import { withoutDefaults } from "./continuation.js";
 import { checkCall, encodeAbandonment, type EncodedStep, encodeOutcome, RESERVED_NAME, takeCall } from "./encode.js";
-import { abandonedError, RunEndedError } from "./errors.js";
+import { abandonedError, isCausedBy, RunEndedError, StepFailedError } from "./errors.js";
 import { WaitFollower } from "./follower.js";
 import type { StepHistory, StoredStep } from "./history.js";
 import type { Interruption, WorkflowHost } from "./host.js";
+import { Leftovers } from "./leftovers.js";
 import { SlotLoan } from "./lending.js";
 import { PassiveReplay } from "./passive-replay.js";
 import { parseEntrants, runRace } from "./race.js";
@@ -48,16 +49,17 @@ export class WorkflowRun {
   readonly suspension: SuspensionRule;
   readonly calls: StepCalls;
   readonly undos: Undos;
+  readonly scheduler: StepScheduler;
+  readonly actions: StepActions;
+  readonly leftovers: Leftovers;
   /** Set in an undo run and in a check. */
   readonly passive: PassiveReplay | undefined;
   /** The failed steps after which no other step has started. */
   readonly failedSteps = new Set<string>();
   /** The failures that will join `failedSteps` when the handler receives them. */
   readonly #undeliveredFailures = new Set<string>();
-  readonly #scheduler: StepScheduler;
   readonly #recorder: StepRecorder;
   readonly #follower: WaitFollower;
-  readonly #actions: StepActions;
   readonly #loan: SlotLoan;
   readonly #receipts: ReceiptTracker;
   /** The latest wait for each signal. */
@@ -89,35 +91,32 @@ export class WorkflowRun {
     const { job, replay } = host.grant;
     this.#finalCause = job.final_run;
     this.calls = new StepCalls(this, host);
+    this.leftovers = new Leftovers(this, host);
     this.undos = new Undos(history, replay.undoing && !host.isCheck ? this : undefined);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
     this.replay = new ReplayProgress(history, replay);
     this.#receipts = new ReceiptTracker(replay);
     this.suspension = new SuspensionRule(host);
-    this.#actions = new StepActions(host, this.#recorder, {
+    this.actions = new StepActions(host, this.#recorder, {
       onOutcome: (step) => this.#outcomes.push(step),
       onInterrupted: (cause) => this.#onStepInterrupted(cause),
-      onEnded: () => this.#scheduler.scheduleTurn(),
+      onEnded: () => this.scheduler.scheduleTurn(),
     });
-    this.#scheduler = new StepScheduler(host.work, {
+    this.scheduler = new StepScheduler(host.work, {
       holdUntil: (delivery) => this.#holdUntil(delivery),
       onDelivered: (delivery) => this.#onDelivered(delivery),
-      hasStepToStart: () => this.#actions.hasUnstarted,
+      hasStepToStart: () => this.actions.hasUnstarted,
       onIdle: () => this.#advance(),
     });
-    this.#loan = new SlotLoan(host, this.#scheduler);
-    this.passive = replay.undoing || host.isCheck ? new PassiveReplay(this, this.#scheduler) : undefined;
+    this.#loan = new SlotLoan(host, this.scheduler);
+    this.passive = replay.undoing || host.isCheck ? new PassiveReplay(this) : undefined;
   }
 
   /** The action of this run whose code is the caller. */
   get currentAction(): StepAction | undefined {
     const owner = currentOwner();
     return owner instanceof StepAction && owner.owner === this ? owner : undefined;
-  }
-
-  get ownRetries(): number | undefined {
-    return this.#actions.ownRetries;
   }
 
   /** Whether the cluster grants a final run if this attempt is the last, and its handler did not raise the error. */
@@ -130,7 +129,7 @@ export class WorkflowRun {
     const outer = this.currentAction;
     return outsideHandler(() => {
       this.#interruptIfAborted();
-      const step = this.#scheduler.create(request);
+      const step = this.scheduler.create(request);
       if (!this.#hasEnded) this.#guard(step, outer, () => this.#accept(step, request, outer));
       else if (!this.history.steps.get(step.name)?.isOpen) this.suspension.onLateProgress();
       return this.#hasEnded && step.position === undefined ? this.#rejectAfterEnd(step) : step.promise;
@@ -148,15 +147,18 @@ export class WorkflowRun {
         return runRace(entrants, (step) => this.#abandon(step));
       } catch (error) {
         this.#refuse(`cannot race the steps: ${messageOf(error)}`, outer);
-        return this.#rejectAfterEnd(this.#scheduler.create(NO_STEP));
+        return this.#rejectAfterEnd(this.scheduler.create(NO_STEP));
       }
     });
   }
 
-  /** Ends the run immediately, so that neither a missing `return` nor a `catch` can prevent the continuation. */
+  /** Ends the run itself, so that neither a missing `return` nor a `catch` can prevent the continuation. */
   continueAs(request: JobRequest): Promise<unknown> {
     const { host, currentAction: outer } = this;
     return outsideHandler(() => {
+      const received = outer ? undefined : this.leftovers.receive();
+      if (received) return received.then(() => this.continueAs(request));
+
       const abortReason = host.abortReason();
       if (this.#hasEnded) this.suspension.onLateProgress();
       else if (invalidatesResult(abortReason)) this.#interrupt({ cause: abortReason });
@@ -171,7 +173,7 @@ export class WorkflowRun {
         this.replay.end();
         this.#interrupt({ continuation });
       }
-      return this.#rejectAfterEnd(this.#scheduler.create(NO_STEP));
+      return this.#rejectAfterEnd(this.scheduler.create(NO_STEP));
     });
   }
 
@@ -180,17 +182,23 @@ export class WorkflowRun {
     if (this.replay.isBehind) this.#interrupt(rules.skippedSteps(this.replay.required, state));
   }
 
+  /** Ends the run as if the handler had thrown the error of one of its other branches. */
+  failWithUncaught(cause: unknown): void {
+    if (isCausedBy(StepFailedError, cause)) this.checkHistory();
+    this.#interrupt({ cause, isUncaught: true });
+  }
+
   /** Ends the run unless the job can succeed now. */
   checkSuccess(action: string): void {
     this.checkHistory();
-    const problem = rules.findUnfinished(this.#scheduler.pending.values());
+    const problem = rules.findUnfinished(this.scheduler.pending.values());
     if (problem) this.#refuse(`cannot ${action}: ${problem}`);
   }
 
   /** Throws if a replay would repeat, or is repeating, the submission or signal that the handler's own code is sending. */
   checkSubmission(): void {
     const isRepeated = this.replay.uncalled.size > 0 && rules.hasWait(this.history.steps.values());
-    const isUnsafe = isRepeated || rules.hasWait(this.#scheduler.pending.values());
+    const isUnsafe = isRepeated || rules.hasWait(this.scheduler.pending.values());
     if (!isUnsafe && !this.passive && this.interruption?.outcome?.type !== "suspension") return;
 
     if (this.#hasEnded) this.suspension.onLateProgress();
@@ -204,7 +212,7 @@ export class WorkflowRun {
     const receipt = this.#receipt();
     if (!isFailure) return receipt;
 
-    const { retrying, delayedNames: backoff } = this.#actions;
+    const { retrying, delayedNames: backoff } = this.actions;
     if (!this.#interruptedSteps) return { ...receipt, backoff };
     const resume = this.#interruptedSteps.some((name) => !retrying.has(name)) || this.suspension.mightHaveWork;
     return { ...receipt, backoff, retrying: [...retrying], resume };
@@ -220,26 +228,22 @@ export class WorkflowRun {
     const outcome = outcomeOfRejectedSteps(error) ?? { type: "release", cause: "interrupted" };
     this.#interrupt({ cause: errorFromWire(error), outcome });
     this.#recorder.inFlight = undefined;
-    this.#scheduler.scheduleTurn();
+    this.scheduler.scheduleTurn();
   }
 
   onAborted(reason: JobAbortedError): void {
-    this.#actions.abortStarted(reason);
-    this.#scheduler.scheduleTurn();
-  }
-
-  onStopping(): void {
-    this.#scheduler.scheduleTurn();
+    this.actions.abortStarted(reason);
+    this.scheduler.scheduleTurn();
   }
 
   /** Unwinds the parts of the handler that await steps. No further step starts. */
   end(): void {
     this.#hasEnded = true;
     this.#newWaits = [];
-    this.#actions.forgetUnstarted();
+    this.actions.forgetUnstarted();
     this.#follower.stop();
-    if (this.#scheduler.pending.size > 0) this.host.expectRejections();
-    this.#scheduler.rejectAll(() => (this.#endError ??= new RunEndedError(this.interruption?.cause)));
+    if (this.scheduler.pending.size > 0) this.host.expectRejections();
+    this.scheduler.rejectAll(() => (this.#endError ??= new RunEndedError(this.interruption?.cause)));
     if (this.passive) this.host.abandonHandler();
   }
 
@@ -261,15 +265,11 @@ export class WorkflowRun {
 
   /** A stored outcome could still make a step lose its race, and a step must not precede an earlier abandonment. */
   get #canBeginSteps(): boolean {
-    return !this.#scheduler.hasDeliveries && !this.#isAbandoning;
-  }
-
-  get #mustYield(): boolean {
-    return this.host.isStopping() || this.#loan.isOverdue;
+    return !this.scheduler.hasDeliveries && !this.#isAbandoning;
   }
 
   #drain(): Promise<void> {
-    this.#scheduler.scheduleTurn();
+    this.scheduler.scheduleTurn();
     return new Promise((resolve) => (this.#onDrained = resolve));
   }
 
@@ -307,7 +307,7 @@ export class WorkflowRun {
 
     if (stored || this.replay.uncalled.has(name)) this.undos.onCalled(name, request.options.undo);
     this.replay.markCalled(name);
-    this.#scheduler.add(step);
+    this.scheduler.add(step);
     this.#receipts.onCalled(step);
 
     const previous = signal === undefined ? undefined : this.#signalWaits.get(signal);
@@ -316,7 +316,7 @@ export class WorkflowRun {
 
     if (step.type === "children" && step.childCount === 0) {
       // Such a step is never stored, and only a fixed position keeps the winner of a race.
-      this.#scheduler.complete({ step, outcome: { value: [] }, order: -1 });
+      this.scheduler.complete({ step, outcome: { value: [] }, order: -1 });
     } else if (stored?.status === "abandoned") {
       // The replay is behind until a race abandons the step again.
       this.replay.required.add(name);
@@ -324,7 +324,7 @@ export class WorkflowRun {
     } else if (stored?.hasOutcome) {
       this.#queueOutcome(step, stored);
     } else if (!this.passive) {
-      if (stored || this.#actions.remainingBackoffMs(name) > 0) this.replay.markReplayed(name);
+      if (stored || this.actions.remainingBackoffMs(name) > 0) this.replay.markReplayed(name);
       const begin = (): void => this.#guard(step, undefined, () => this.#begin(step, request, rival));
       // The call of another branch releases the step, which must keep its own asynchronous context.
       this.#held.push(this.replay.isBehind ? AsyncResource.bind(begin) : begin);
@@ -339,7 +339,7 @@ export class WorkflowRun {
   #begin(step: PendingStep, request: StepRequest, rival: PendingStep | undefined): void {
     const stored = this.history.steps.get(step.name);
     if (step.position !== undefined || stored?.hasOutcome) return;
-    if (!stored && this.#actions.remainingBackoffMs(step.name) === 0) this.replay.end();
+    if (!stored && this.actions.remainingBackoffMs(step.name) === 0) this.replay.end();
 
     if (this.#finalCause && !request.isMarker) {
       const { error, reason } = this.#finalCause;
@@ -351,17 +351,18 @@ export class WorkflowRun {
     if (step.type !== "run") rules.checkNewWait(rival, this.host.hasSubmitted());
 
     const work = request.begin();
-    if (work instanceof StepAction) this.#actions.add(work);
+    if (work instanceof StepAction) this.actions.add(work);
     else if ("json" in work) this.#newWaits.push(work);
     else void this.#prepareChildren(step, work);
   }
 
   #queueOutcome(step: PendingStep, stored: StoredStep): void {
+    if (this.leftovers.received && step.type !== "run" && !this.replay.isBehind) return;
     const outcome = stored.decodeOutcome();
     if ("error" in outcome) this.#undeliveredFailures.add(step.name);
     this.#recorder.reached.add(step.name);
     if (this.#finalCause) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
-    this.#scheduler.complete({ step, outcome, order: stored.order });
+    this.scheduler.complete({ step, outcome, order: stored.order });
   }
 
   #holdUntil({ order, outcome }: Delivery): number | undefined {
@@ -370,7 +371,7 @@ export class WorkflowRun {
     // A failure could unwind the branches that have yet to reach their steps.
     const isEarlyFailure = "error" in outcome && this.replay.isBehind && this.suspension.mightHaveWork;
     if (!isEarlyFailure && !this.replay.hasUnreachedOutcomeBefore(order)) return undefined;
-    return this.suspension.awaitStoredStepUntil(this.#scheduler.activeAt);
+    return this.suspension.awaitStoredStepUntil(this.scheduler.activeAt);
   }
 
   #onDelivered(delivery: Delivery): void {
@@ -378,6 +379,7 @@ export class WorkflowRun {
     this.replay.markDelivered(name, delivery.order);
     this.host.emitted.onDelivered(delivery.order);
     this.#receipts.onDelivered(delivery);
+    this.leftovers.onDelivered(delivery);
     // A wait can end in the usual way just before its failure is recorded.
     const reason = "error" in delivery.outcome ? delivery.outcome.error.reason : undefined;
     if (this.#failing.has(name) && reason === this.#finalCause?.reason) this.#finalCause = undefined;
@@ -388,10 +390,10 @@ export class WorkflowRun {
   /** Gives up a step, unless the handler has received its outcome. */
   #abandon(step: PendingStep): void {
     const { name } = step;
-    const isUnreceived = this.#scheduler.pending.get(name) === step || this.#receipts.hasUnwantedSignal(step);
+    const isUnreceived = this.scheduler.pending.get(name) === step || this.#receipts.hasUnwantedSignal(step);
     if (this.#hasEnded || !isUnreceived) return;
 
-    const action = this.#actions.remove(name);
+    const action = this.actions.remove(name);
     step.isAbandoned = true;
     this.#receipts.forget(name);
     this.#outcomes = this.#outcomes.filter((other) => other.name !== name);
@@ -403,7 +405,7 @@ export class WorkflowRun {
       this.#abandonments.push(encodeAbandonment(step, action?.elapsedMs));
     }
     action?.discard();
-    this.#scheduler.reject(step, abandonedError(name));
+    this.scheduler.reject(step, abandonedError(name));
   }
 
   /** Decides the attempt's outcome, unless the run has already ended. */
@@ -414,9 +416,9 @@ export class WorkflowRun {
   }
 
   #onStepInterrupted(cause: unknown): void {
-    if (!this.#hasEnded && this.#actions.retrying.size > 0) {
-      const delayed = new Set(this.#actions.delayedNames);
-      const pending = [...this.#scheduler.pending.keys()];
+    if (!this.#hasEnded && this.actions.retrying.size > 0) {
+      const delayed = new Set(this.actions.delayedNames);
+      const pending = [...this.scheduler.pending.keys()];
       this.#interruptedSteps = pending.filter((name) => !delayed.has(name) && !this.history.steps.get(name)?.isOpen);
     }
     this.#interrupt({ cause });
@@ -435,7 +437,7 @@ export class WorkflowRun {
     if (this.#callsAfterEnd > MAX_CALLS_AFTER_END) {
       this.host.abandonHandler();
     } else {
-      this.#scheduler.add(step);
+      this.scheduler.add(step);
       this.end();
     }
     return step.promise;
@@ -450,7 +452,7 @@ export class WorkflowRun {
       this.#interrupt({ cause });
     }
     this.#childrenInPreparation -= 1;
-    this.#scheduler.scheduleTurn();
+    this.scheduler.scheduleTurn();
   }
 
   async #applyRecord(page: WireStepPage | undefined): Promise<void> {
@@ -459,7 +461,7 @@ export class WorkflowRun {
       // The handler may end before it receives an error, as with `Promise.all`. One retry must reopen all such steps.
       const sent = new Set(this.#recorder.inFlight?.map(({ name }) => name));
       for (const { name, type, status } of changed.filter(({ name }) => sent.has(name))) {
-        const isWanted = this.#hasEnded || this.#scheduler.pending.has(name);
+        const isWanted = this.#hasEnded || this.scheduler.pending.has(name);
         if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
       }
       this.#applyChanges(changed);
@@ -468,7 +470,7 @@ export class WorkflowRun {
       this.#interrupt({ cause: this.host.abortReason() ?? cause });
     }
     this.#recorder.inFlight = undefined;
-    this.#scheduler.scheduleTurn();
+    this.scheduler.scheduleTurn();
   }
 
   /** The result of a call in flight could be older than these pages, so it goes first, and the next poll repeats them. */
@@ -477,55 +479,56 @@ export class WorkflowRun {
       this.#isContended = pages[0]?.contended === true;
       this.#applyChanges(this.history.apply(pages));
     }
-    this.#scheduler.scheduleTurn();
+    this.scheduler.scheduleTurn();
   }
 
   #applyChanges(changed: StoredStep[]): void {
     if (changed.some(({ type }) => type !== "run")) this.host.restartTimeLimit();
     for (const stored of changed) {
       this.#receipts.onChanged(stored);
-      const step = this.#scheduler.pending.get(stored.name);
+      const step = this.scheduler.pending.get(stored.name);
       if (step && stored.hasOutcome) this.#queueOutcome(step, stored);
     }
   }
 
   #advance(): void {
-    if (this.#actions.enforceGracePeriod(this.#scheduler)) this.#interruptIfAborted();
+    if (this.leftovers.tryEnd()) return this.scheduler.scheduleTurn();
+    if (this.actions.enforceGracePeriod(this.scheduler)) this.#interruptIfAborted();
     this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
-    if (!this.#hasEnded) this.#scheduler.wakeUpAt(this.#actions.endBackoffs());
-    const hadUnstarted = this.#actions.hasUnstarted;
+    if (!this.#hasEnded) this.scheduler.wakeUpAt(this.actions.endBackoffs());
+    const hadUnstarted = this.actions.hasUnstarted;
     if (hadUnstarted && this.#canBeginSteps) this.host.emitted.flush();
-    const lacksSlot = (hadUnstarted || this.#scheduler.hasDeliveries) && !this.#loan.reclaim();
+    const lacksSlot = (hadUnstarted || this.scheduler.hasDeliveries) && !this.#loan.reclaim();
     if (hadUnstarted || lacksSlot) this.#interruptIfAborted();
-    const unannounced = !lacksSlot && this.#canBeginSteps && !this.host.isStopping() ? this.#actions.start() : [];
+    const unannounced = !lacksSlot && this.#canBeginSteps && !this.host.isStopping() ? this.actions.start() : [];
     if (this.#recorder.inFlight) return;
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
-    const canAbandon = !this.replay.isBehind && (this.#scheduler.pending.size > 0 || this.#onDrained);
+    const canAbandon = !this.replay.isBehind && (this.scheduler.pending.size > 0 || this.#onDrained);
     if (this.#abandonments.length > 0 && canAbandon) return this.#record(takeCall(this.#abandonments), []);
     if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
-    const isBusy = this.#actions.hasRunning || this.#childrenInPreparation > 0;
+    const isBusy = this.actions.hasRunning || this.#childrenInPreparation > 0;
     if (this.#hasEnded && !isBusy) this.#onDrained?.();
     else if (!this.#hasEnded && !this.passive) this.#advanceWaits(isBusy);
     else if (this.passive && !isBusy) this.#advanceUndos(this.passive);
     if (this.#recorder.inFlight) return;
 
     // A step that ends before the next turn needs no timer for its announcement.
-    if (hadUnstarted && !this.#actions.hasUnstarted) this.#scheduler.scheduleTurn();
-    else if (monotonicNow() >= this.#actions.announcementDueAt) this.#record([], []);
-    else this.#scheduler.wakeUpAt(this.#actions.announcementDueAt);
+    if (hadUnstarted && !this.actions.hasUnstarted) this.scheduler.scheduleTurn();
+    else if (monotonicNow() >= this.actions.announcementDueAt) this.#record([], []);
+    else this.scheduler.wakeUpAt(this.actions.announcementDueAt);
   }
 
   /** Waits for the end of the replay, and then starts one undo at a time. */
   #advanceUndos(passive: PassiveReplay): void {
     const { host, undos } = this;
-    const isFinished = undos.remaining?.length === 0 && !this.#actions.hasUnstarted;
+    const isFinished = undos.remaining?.length === 0 && !this.actions.hasUnstarted;
     if (!isFinished) this.#interruptIfAborted();
-    if (!isFinished && this.#mustYield) this.#suspend([], true);
-    if (this.#hasEnded || this.#actions.hasUnstarted) return;
+    if (!isFinished && this.#loan.mustYield) this.#suspend([], true);
+    if (this.#hasEnded || this.actions.hasUnstarted) return;
 
     if (!passive.isOver && !passive.tryEnd()) {
-      if (this.#scheduler.hasAwaitedStep) this.#loan.lendWhenDue();
-      return this.#scheduler.wakeUpAt(monotonicNow() + Math.max(WORK_POLL_MS, host.slots.pollPauseMs));
+      if (this.scheduler.hasAwaitedStep) this.#loan.lendWhenDue();
+      return this.scheduler.wakeUpAt(monotonicNow() + Math.max(WORK_POLL_MS, host.slots.pollPauseMs));
     }
     const diverged = passive.findDivergence(host.grant.replay.undoing === true);
     if (diverged) return this.#interrupt(diverged);
@@ -533,12 +536,12 @@ export class WorkflowRun {
 
     const action = undos.takeNext();
     if (!action) return this.#interrupt({ outcome: { type: "success" } });
-    this.#actions.add(action);
-    this.#scheduler.scheduleTurn();
+    this.actions.add(action);
+    this.scheduler.scheduleTurn();
   }
 
   #record(steps: EncodedStep[], unannounced: StepAction[]): void {
-    const running = [...this.#actions.announced, ...unannounced];
+    const running = [...this.actions.announced, ...unannounced];
     this.#recorder.record(steps, running, this.#receipt(), this.takeNewUndos());
   }
 
@@ -552,12 +555,13 @@ export class WorkflowRun {
 
   /** Opens and follows the waits, or suspends the run. */
   #advanceWaits(isBusy: boolean): void {
+    if (this.leftovers.received) this.#newWaits = this.#newWaits.filter((wait) => wait.hasOutcome);
     // After a recall, a new wait is the boundary at which the cancellation arrives.
-    const isHolding = this.#scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
-    const hasStepForNextRun = this.#actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
-    if (this.#mustYield && !isBusy && hasStepForNextRun) return this.#suspend([], true);
+    const isHolding = this.scheduler.hasDeliveries || (this.#newWaits.length > 0 && this.host.isRecalled());
+    const hasStepForNextRun = this.actions.hasUnstarted || isHolding || this.#newWaits.some((wait) => wait.hasOutcome);
+    if (this.#loan.mustYield && !isBusy && hasStepForNextRun) return this.#suspend([], true);
     const waits = isHolding ? [] : takeCall(this.#newWaits);
-    const isAwaited = this.#scheduler.hasAwaitedStep;
+    const isAwaited = this.scheduler.hasAwaitedStep || this.leftovers.received !== undefined;
     const isBlocked = isAwaited && !isBusy && !hasStepForNextRun && this.#newWaits.length === 0;
     if (isBlocked) this.#interruptIfAborted();
     if (this.#hasEnded) return;
@@ -569,24 +573,24 @@ export class WorkflowRun {
       return this.#suspend(waits, action.resume);
     }
     if (waits.length > 0) return this.#record(waits, []);
-    if (action) this.#scheduler.wakeUpAt(action.until);
+    if (action) this.scheduler.wakeUpAt(action.until);
     if (action?.type === "work") this.#loan.lendWhenDue();
-    if ((isAwaited || isBusy) && this.history.hasOpen(this.#scheduler.pending.keys())) {
+    if ((isAwaited || isBusy) && this.history.hasOpen(this.scheduler.pending.keys())) {
       if (action?.type === "linger") this.#follower.follow(this.host.contendedQueues(), 0);
       else this.#follower.follow(undefined, isBusy ? 0 : this.host.slots.pollPauseMs);
     }
   }
 
   #decideWhileBlocked(newWaits: EncodedStep[]): BlockedAction {
-    const isLongDelay = findLongDelays(newWaits, this.history, this.#actions);
-    const isWorthLingering = !this.#isContended && ![...this.#scheduler.pending.values()].every(isLongDelay);
-    const { activeAt } = this.#scheduler;
+    const isLongDelay = findLongDelays(newWaits, this.history, this.actions);
+    const isWorthLingering = !this.#isContended && ![...this.scheduler.pending.values()].every(isLongDelay);
+    const { activeAt } = this.scheduler;
     return this.suspension.decide({ activeAt, isWorthLingering, isBehind: this.replay.isBehind });
   }
 
   #suspend(waits: EncodedStep[], resume: boolean): void {
     if (!resume) this.#receipts.markReacted(0);
-    const backoff = this.#actions.delayedNames;
+    const backoff = this.actions.delayedNames;
     const receipt = { ...this.#receipt(), held: this.#receipts.heldWaits, backoff };
     const call = this.#recorder.toCall(waits, receipt, this.takeNewUndos());
     this.#interrupt({ outcome: { type: "suspension", ...call, resume } });

@@ -7,7 +7,9 @@
  * *patient* run, which waits long enough for that work.
  */
 
+import { pause, withLinkedController } from "../signals.js";
 import { afterMicrotasks, monotonicNow } from "../timers.js";
+import { MAX_TIMER_MS } from "../validate.js";
 import type { StepActions } from "./actions.js";
 import type { EncodedStep } from "./encode.js";
 import type { StepHistory } from "./history.js";
@@ -85,7 +87,10 @@ export class SuspensionRule {
 
   /** Whether work outside steps could still lead a blocked handler to the rest of its history. */
   mightCatchUp(activeAt: number): boolean {
-    if (monotonicNow() < this.#endOfWait(activeAt, this.#catchUpTimeoutMs())) return true;
+    // A check gets no second, patient run.
+    const { isCheck, work, pendingWorkTimeoutMs } = this.host;
+    const timeoutMs = isCheck && work.hasEverStarted ? pendingWorkTimeoutMs : this.#catchUpTimeoutMs();
+    if (monotonicNow() < this.#endOfWait(activeAt, timeoutMs)) return true;
     this.#expectSilence(activeAt);
     return false;
   }
@@ -99,6 +104,16 @@ export class SuspensionRule {
     if (now < this.#endOfWait(activeAt, timeoutMs)) return now + WORK_POLL_MS;
     this.#longestVainWaitMs = timeoutMs;
     return undefined;
+  }
+
+  /** Waits for `work` as long as for any pending work, unless `signal` aborts first. */
+  outlast(work: Promise<void>[], signal: AbortSignal): Promise<void> {
+    const now = monotonicNow();
+    const dueAt = this.#beforeTimeLimit(now + Math.min(this.host.pendingWorkTimeoutMs, MAX_TIMER_MS));
+    return withLinkedController([signal], (ended) => {
+      void Promise.all(work).then(() => ended.abort());
+      return pause(Math.max(0, dueAt - now), ended.signal);
+    });
   }
 
   /** Called when the handler calls a step, submits a job or returns after the end of its run. */

@@ -25,6 +25,7 @@ let wasProbed = false;
 /** The asynchronous context of one call of a handler. */
 export class HandlerScope {
   unwindsUntil = 0;
+  onUnhandled: ((error: unknown) => void) | undefined;
 
   /** `onSubmission` precedes each submission and signal of the handler's own code, and throws to refuse it. */
   constructor(readonly onSubmission: () => void) {}
@@ -32,6 +33,11 @@ export class HandlerScope {
   /** Must precede the rejection of the handler's steps. */
   expectRejections(): void {
     this.unwindsUntil = monotonicNow() + UNWIND_MS;
+    installFilter();
+  }
+
+  catchRejections(listener: HandlerScope["onUnhandled"]): void {
+    this.onUnhandled = listener;
     installFilter();
   }
 }
@@ -71,5 +77,8 @@ function shouldIgnore(event: string | symbol, [subject, detail]: unknown[]): boo
 /** Node.js reports a rejection in the asynchronous context of its promise. */
 function isExpected(reason: unknown): boolean {
   const owner = currentOwner();
-  return isCausedBy(RunEndedError, reason) || (owner instanceof HandlerScope && monotonicNow() < owner.unwindsUntil);
+  if (isCausedBy(RunEndedError, reason)) return true;
+  if (!(owner instanceof HandlerScope)) return false;
+  owner.onUnhandled?.(reason);
+  return owner.onUnhandled !== undefined || monotonicNow() < owner.unwindsUntil;
 }
