@@ -15,6 +15,7 @@ const maxListPageSize = 1000
 // A JobFilter selects the jobs that meet all of its conditions. The zero value selects every job that is not archived.
 type JobFilter struct {
 	Queue string
+	// Group selects the current jobs of this group, without those that were replaced or pruned.
 	Group string
 	// States selects the jobs that are in one of these states.
 	States []State
@@ -101,6 +102,9 @@ func (f JobFilter) encode() (query url.Values, limit int, err error) {
 		if value != "" {
 			query.Set(name, value)
 		}
+	}
+	if f.Group != "" {
+		query.Set("members", "current")
 	}
 	if f.NewestFirst {
 		query.Set("order", "newest")

@@ -110,7 +110,7 @@ def test_group_wait_with_blocked_member_times_out(client: raftq.Client, queue: s
     assert [(cause["id"], cause["suspended"]) for cause in job.root_causes()] == [(blocker.id, "on_hold")]
     assert str(blocker.id) in " ".join(job.explain())
 
-    assert blocker.retry().status == "queued"
+    assert blocker.unhold().status == "queued"
 
 
 def test_debounce_replaces_waiting_job(client: raftq.Client, queue: str) -> None:
@@ -146,6 +146,12 @@ def test_rerun_all_keeps_dependencies(client: raftq.Client) -> None:
     with pytest.raises(raftq.NotFound) as raised:
         client.rerun_all([first, 10**9])
     assert list(raised.value.details["copies"]) == [first.id]
+
+
+def test_list_and_count_of_group_omit_replaced_jobs(client: raftq.Client, queue: str) -> None:
+    (copy,) = client.rerun_all([client.submit(sleep=0, groups=[queue]).wait(60)])
+    assert [job.id for job in client.jobs(group=queue)] == [copy.id]
+    assert [client.count(group=queue), client.count(group=queue, members="all")] == [1, 2]
 
 
 def test_async_client_submits_and_awaits_groups(cluster: Cluster, queue: str) -> None:

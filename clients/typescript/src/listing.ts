@@ -18,6 +18,7 @@ export interface JobSelection extends CallOptions {
   /** Prefer `state`, because `failed` here includes jobs on hold. */
   status?: JobStatus | "failed" | readonly (JobStatus | "failed")[] | undefined;
   queue?: string | undefined;
+  /** Omits the group's jobs that were replaced or pruned. */
   group?: string | undefined;
   name?: string | undefined;
   unique?: string | undefined;
@@ -77,7 +78,9 @@ function readPage<Item>(
   { signal, state, status, ...selection }: JobSelection,
   format: Record<string, string | number | undefined>,
 ): Promise<Page<Item>> {
-  const query = { ...selection, ...format, state: joinList("state", state), status: joinList("status", status) };
+  const members = selection.group === undefined ? undefined : "current";
+  const lists = { state: joinList("state", state), status: joinList("status", status) };
+  const query = { ...selection, ...format, ...lists, members };
   return api.send(new Call("GET", withQuery("/v1/jobs", query), { parentJob: knownJobId() }), signal);
 }
 

@@ -136,8 +136,13 @@ def settled(job_ids: Iterable[int], fields: Iterable[str], seconds: float) -> Re
 def page(query: Mapping[str, Any]) -> Request[tuple[list[Fields], str | None]]:
     """Lists one page of jobs, along with the cursor for the next page."""
     wait_s = query.get("wait_ms", 0) / 1000
-    request = get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **query}, wait_s)
+    request = get("/v1/jobs", lambda response: (response["jobs"], response["next"]), {"limit": PAGE, **_selection(query)}, wait_s)
     return _in_run(request) if query.get("group") else request
+
+
+def _selection(query: Mapping[str, Any]) -> Mapping[str, Any]:
+    """Like `raftq list`, omits the jobs of a group that were replaced or pruned."""
+    return {"members": "current", **query} if query.get("group") else query
 
 
 def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int, str | None]]:
@@ -146,7 +151,7 @@ def count_page(query: Mapping[str, Any], after: str | None) -> Request[tuple[int
     def read(response: Fields) -> tuple[int, str | None]:
         return sum(not row.get("missing") for row in response["jobs"]), response["next"]
 
-    request = get("/v1/jobs", read, {**query, "fields": "id", "limit": PAGE, "after": after or query.get("after")})
+    request = get("/v1/jobs", read, {**_selection(query), "fields": "id", "limit": PAGE, "after": after or query.get("after")})
     return _in_run(request) if query.get("group") else request
 
 

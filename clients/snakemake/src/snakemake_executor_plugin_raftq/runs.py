@@ -96,7 +96,8 @@ class Run:
     def _abandoned_jobs(self) -> dict[str, list[raftq.Job]]:
         """Returns the unfinished jobs of each dead run."""
         by_run: dict[str, list[raftq.Job]] = defaultdict(list)
-        for job in self._client.jobs(group=self.directory_group, status=UNFINISHED, fields="id,status,groups,submitted_by"):
+        fields = "id,status,groups,submitted_by"
+        for job in self._client.jobs(group=self.directory_group, members=None, status=UNFINISHED, fields=fields):
             for group in filter(RUN_GROUP.fullmatch, job.fields["groups"]):
                 by_run[group].append(job)
         return {group: jobs for group, jobs in by_run.items() if not _is_locked(self._directory / group)}
