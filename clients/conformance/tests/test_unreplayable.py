@@ -51,14 +51,18 @@ def test_second_open_wait_for_signal_is_refused_and_undoes_nothing(scenario: Sce
 
 
 @pytest.mark.only("python", "python-process", "typescript", "go")
-def test_return_during_step_is_refused_after_step_has_committed(scenario: Scenario) -> None:
+def test_return_during_step_lets_its_branch_finish_or_is_refused(scenario: Scenario) -> None:
     gate = scenario.release_file.with_suffix(".return")
-    job_id = enqueue(scenario, {"spawn": [held_step(scenario, "mail")], "until": str(gate), "note": "returning"}, retries=3)
+    branch = [held_step(scenario, "mail"), {"run": "archive"}]
+    job_id = enqueue(scenario, {"spawn": branch, "until": str(gate), "note": "returning"}, retries=3)
     worker = scenario.worker()
     worker.wait_for_event("step", name="mail")
 
     gate.touch()
     worker.wait_for_event("noted", label="returning")
     scenario.release()
-    assert_is_refused(scenario, job_id, "mail")
-    assert step_statuses(scenario, job_id) == {"mail": "success"}
+    if scenario.finished_job(job_id)["status"] == "success":
+        assert step_statuses(scenario, job_id) == {"mail": "success", "archive": "success"}
+    else:
+        assert_is_refused(scenario, job_id, "mail")
+        assert step_statuses(scenario, job_id) == {"mail": "success"}

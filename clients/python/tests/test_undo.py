@@ -239,7 +239,7 @@ def test_async_change_has_one_answer_and_accepted_code_continues(flows: Flows) -
 
 @pytest.mark.parametrize("ending", ["return", "continue"])
 @pytest.mark.parametrize("is_canceled", [False, True], ids=["forgotten", "canceled"])
-def test_end_beside_unawaited_step_fails_unless_it_is_canceled(flows: Flows, ending: str, is_canceled: bool) -> None:
+def test_end_beside_unawaited_step_waits_unless_it_is_canceled(flows: Flows, ending: str, is_canceled: bool) -> None:
     async def order(is_last: bool = False) -> None:
         task = current_task()
         if is_last:
@@ -259,18 +259,122 @@ def test_end_beside_unawaited_step_fails_unless_it_is_canceled(flows: Flows, end
 
     workflow: Any = flows.define(order)
     pending = flows.start(order)
-    if is_canceled:
-        pending.get(60)
-    else:
-        assert "'mail'" in failure(pending).error
-        assert statuses(pending.job) == {"mail": "success"}
+    pending.get(60)
+    assert statuses(pending.job) == {"mail": "abandoned" if is_canceled else "success"}
 
 
-def test_return_right_after_creating_task_of_a_step_fails(flows: Flows) -> None:
+@pytest.mark.parametrize("ending", ["return", "continue", "caught"])
+def test_end_after_caught_gather_lets_sibling_finish_through_a_retry(flows: Flows, ending: str) -> None:
+    async def order(is_last: bool = False) -> str:
+        task = current_task()
+        if is_last:
+            return "handled"
+        is_ending = asyncio.Event()
+
+        async def sibling() -> None:
+            await task.aio.step("hotel", is_ending.wait)
+            await asyncio.sleep(0.01)
+            await task.aio.step("car", lambda: flows.effect("car") if task.attempt > 1 else 1 / 0)
+            await task.aio.sleep("dropped", DAY_S)
+
+        with contextlib.suppress(raftq.StepFailed):
+            await asyncio.gather(sibling(), task.aio.step("flight", sold_out))
+        is_ending.set()
+        if ending == "continue":
+            task.continue_as(workflow.with_args(True))
+        if ending == "caught":
+            with contextlib.suppress(BaseException):
+                task.continue_as(workflow.with_args(True))
+            await task.aio.step("late", flows.effect, "late")
+        return "handled"
+
+    workflow: Any = flows.define(order, retries=1)
+    assert flows.start(order, retries=1).get(60) == "handled"
+    assert flows.effects == ["car"]
+
+
+def test_return_right_after_creating_task_of_a_child_fails(flows: Flows) -> None:
+    mail = flows.define(int)
+
     async def order() -> None:
-        flows.effect(asyncio.ensure_future(current_task().aio.step("mail", int)))
+        flows.effect(asyncio.ensure_future(current_task().aio.call("mail", mail.with_args())))
 
     assert "'mail'" in failure(flows.start(order)).error
+
+
+def test_replay_waits_for_the_timeout_that_led_to_a_step(flows: Flows) -> None:
+    async def order() -> None:
+        steps = current_task().aio
+        has_warned = asyncio.Event()
+        work = asyncio.ensure_future(steps.step("work", has_warned.wait))
+        _, late = await asyncio.wait([work], timeout=0.05)
+        if late:
+            await steps.step("warn", flows.effect, "warn")
+        has_warned.set()
+        await work
+        await steps.wait_for("go")
+
+    suspended_at(flows.start(order).job, "go").send_signal("go").wait(20)
+    assert flows.effects == ["warn"]
+
+
+def test_undo_sees_the_values_that_its_step_saw(flows: Flows) -> None:
+    undone: list[str] = []
+
+    def order() -> None:
+        task = current_task()
+        cart: dict[str, list[str]] = {"items": []}
+
+        def unbook() -> None:
+            undone.append(item)
+
+        for item in "ab":
+            cart["items"].append(item)
+            task.step(f"variable-{item}", int, undo=lambda: unbook())  # noqa: PLW0108
+            task.step(f"argument-{item}", len, cart, undo=lambda cart: undone.append("".join(cart["items"])))
+            task.step(f"captured-{item}", int, undo=lambda: undone.append("".join(cart["items"]).upper()))
+        booking: str = task.step("unbound", str, "booking", undo=lambda _: undone.append(booking))
+        task.wait_for("approval")
+
+    until(suspended_at(flows.start(order).job, "approval").cancel(), status="canceled")
+    assert undone == ["booking", "AB", "ab", "b", "A", "a", "a"]
+
+
+def test_undo_that_would_use_an_earlier_result_is_refused(flows: Flows) -> None:
+    def looping() -> None:
+        for item in "ab":
+            response = current_task().step(item, str, item, undo=lambda _: flows.effect(booking))  # noqa: B023
+            booking: str = response.upper()
+
+    async def initialized() -> None:
+        booking = ""
+        booking = await current_task().aio.step("a", str, undo=lambda: flows.effect(booking))
+
+    flows.define(initialized)
+    jobs = [flows.start(looping), flows.start(initialized)]
+    for pending in jobs:
+        assert "'booking'" in failure(pending).error
+        assert "`result`" in failure(pending).error
+    until(jobs[0].job.cancel(), status="canceled")
+    assert flows.effects == ["A"]
+
+
+def test_undo_waits_for_the_thread_of_its_timed_out_step(flows: Flows) -> None:
+    is_undone = threading.Event()
+
+    def book() -> None:
+        is_undone.wait(1)
+        flows.effect("book")
+
+    def unbook() -> None:
+        flows.effect("unbook")
+        is_undone.set()
+
+    def order() -> None:
+        current_task().using(timeout_s=0.01).step("book", book, undo=unbook)
+
+    failure(flows.start(order))
+    assert flows.effects == ["book", "unbook"]
 
 
 def test_submission_outside_steps_before_wait_fails_in_any_form(flows: Flows) -> None:
@@ -345,3 +449,8 @@ def test_check_of_replays_names_each_problem_and_changes_nothing(node: Node) -> 
     assert all(text in problems[jobs[edit].id] for edit, text in expected.items()), problems
     assert effects == ["charge"] * len(edits)
     assert [job.refresh().fields for job in client.jobs()] == before
+
+    with node.worker(client):
+        eventually(lambda: divergence_of(jobs["renamed"].send_signal("approval", key="once")))
+    with pytest.raises(AssertionError, match=f"job {jobs['renamed'].id} "):
+        check_replays(client)

@@ -1,4 +1,4 @@
-"""Checks a deploy: replays a cluster's waiting workflows against the functions of this process."""
+"""Checks a deploy: replays a cluster's unfinished workflows against the functions of this process."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ from ..worker.workflow.state import RunState
 
 T = TypeVar("T")
 
+STATES = "waiting,scheduled,retrying,running,on_hold"
+
 
 def check_replays(client: Client, **select: object) -> int:
-    """Replays the waiting workflows of the client's functions, and returns their number. Runs no step and sends no write.
+    """Replays the unfinished workflows of the client's functions, and returns their number. Runs no step and sends no write.
 
     Raises `AssertionError` with each job that the code could not continue or undo. `select` has the filters of `Client.jobs`.
     """
@@ -30,7 +32,7 @@ def check_replays(client: Client, **select: object) -> int:
     count = 0
 
     with Client(**client.settings) as reader, functions.lifespan.running(lambda: None):
-        for grant in _grants(client, reader, {"state": "waiting,scheduled,on_hold", "filter": "step_count > 0", **select}):
+        for grant in _grants(client, reader, {"state": STATES, "filter": "step_count > 0", **select}):
             task = _DryTask(grant, client)
             with client._using_inline_mode(_ReadOnly(reader)), task:  # noqa: SLF001
                 invoke_handler(functions.run_in_thread, task)

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Union
 from .._running_job import identify, submission_check
 from .coroutine_watch import CoroutineWatch
 from .task import Task
+from .workflow.methods import Suspended
 
 if TYPE_CHECKING:
     from .event_loop import JobPortal
@@ -146,9 +147,14 @@ async def _cancelable_by_steps(handler: Awaitable[T], task: Task) -> T:
     task.asyncio_task = asyncio.current_task()
     work = None if task.scope is None else task.scope.observe_loop()
     try:
-        result: T = await (handler if work is None else work.observe_handler(handler))
+        try:
+            result: T = await (handler if work is None else work.observe_handler(handler))
+        except Suspended:
+            await task.finish_branches()
+            raise
         if work is not None and work.has_other_tasks:
             await settle()
+        await task.finish_branches()
     except BaseException as error:
         await task.close_steps(error)
         raise

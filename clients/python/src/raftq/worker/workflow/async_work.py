@@ -110,6 +110,11 @@ class AsyncWork:
     def has_other_tasks(self) -> bool:
         return len(self._tasks) > 1
 
+    @property
+    def has_timed_wait(self) -> bool:
+        """Whether a task may be in `asyncio.wait` with a timeout, which cancels no step when it expires."""
+        return self._has_timers() and any(asyncio.wait.__code__ in task.awaiting_functions() for task in self._tasks.values())
+
     def is_pending(self, *, counts_timeouts: bool) -> bool:
         """Returns whether anything but a step might continue the handler. A timer that no task awaits is a timeout."""
         if not self._is_observed or self._loop is not asyncio.get_running_loop():

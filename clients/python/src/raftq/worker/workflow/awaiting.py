@@ -109,9 +109,13 @@ class CallScheduler:
             await self._park(None)
         raise asyncio.CancelledError
 
-    async def _park(self, call: Call | None) -> bool:
+    async def finish_branches(self) -> None:
+        """Keeps the run going for the other branches of a handler that has returned or continued."""
+        await self._park(None, key=self)
+
+    async def _park(self, call: Call | None, key: object = None) -> bool:
         """Returns true when the call's code must start, and false when it is the turn of its outcome."""
-        key = call or object()
+        key = call or key or object()
         while True:
             turn = self.parked[key] = StepTurn()
             if self._work is not None:
@@ -181,7 +185,7 @@ class CallScheduler:
             except BaseException as error:  # noqa: BLE001  The coroutine raises the exception again.
                 outcome.set_result((None, error))
 
-        start_thread(self._run, work)
+        start_thread(self._run, step, work)
         result, error = await asyncio.wrap_future(outcome)
         if error is not None:
             raise error
@@ -196,6 +200,15 @@ class CallScheduler:
                 # The running steps can still commit, so that the next attempt doesn't repeat them.
                 if run.task.ended or not run.is_busy:
                     self._cancel_handler()
+                return
+
+            if (self in self.parked or run.continuation is not None) and not run.must_finish_branches:
+                if run.scope.known_work(counts_timeouts=False) and run.can_hold_outcome:
+                    self._decide_after(SHORT_POLL_S)  # A branch may be on its way to its next step.
+                elif self in self.parked:
+                    self._wake(self, starts=False)
+                else:
+                    run.close(None)
                 return
 
             run.emitted.on_paused(partial(run.scope.has_pending_work, counts_timeouts=False))
@@ -229,7 +242,7 @@ class CallScheduler:
     def _replay(self, call: Call) -> None:
         """Delivers a stored outcome, unless the handler must first do what it did before that outcome in an earlier run."""
         run = self._run
-        if call.is_abandoned and self._might_give_up(call):
+        if (call.is_abandoned and self._might_give_up(call)) or self._might_time_out_first(call):
             for _, _, later in self._ready:
                 later.was_held = later.order <= run.position.last_order
             self._decide_after(POLL_INTERVAL_S)
@@ -255,6 +268,13 @@ class CallScheduler:
             return True
         return now() < earliest + call.recorded_duration_s and (call.winner.type == "run" or run.scope.has_pending_work())
 
+    def _might_time_out_first(self, call: Call) -> bool:
+        """Returns whether a timeout that expired while the call was open can lead the handler to an earlier stored step."""
+        run = self._run
+        latest = min(call.called_at + run.task.link.pending_work_s + call.recorded_duration_s, run.last_moment)
+        is_early = run.position.misses_step_before(call.order) and now() < latest and not run.must_stop
+        return is_early and self._work is not None and self._work.has_timed_wait
+
     def _start_calls(self) -> None:
         run = self._run
         # Only steps wait for a slot. A delayed outcome could let an asyncio timeout expire although its wait had ended.
@@ -268,8 +288,8 @@ class CallScheduler:
             if call not in run.unstarted and call not in run.held:
                 del self._unstarted[call]
 
-    def _wake(self, call: Call, *, starts: bool) -> None:
-        turn = self.parked.get(call)
+    def _wake(self, key: object, *, starts: bool) -> None:
+        turn = self.parked.get(key)
         if turn is not None and not turn.done():
             turn.set_result(starts)
         self._settle()

@@ -40,7 +40,7 @@ def _execute(run: RunState, opened: Call) -> None:
             with executing(run, step) as results:
                 results.append(step.code())
         else:
-            start_thread(run, partial(_execute_detached, run, step))
+            start_thread(run, step, partial(_execute_detached, run, step))
 
 
 def _execute_detached(run: RunState, step: Step) -> None:

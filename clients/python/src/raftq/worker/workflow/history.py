@@ -143,6 +143,9 @@ class ReplayPosition:
         """The order of the earliest stored outcome that the handler has neither received nor passed."""
         return self._outcomes[0][0] if self._outcomes else math.inf
 
+    def misses_step_before(self, order: float) -> bool:
+        return self.next_order < order and self._outcomes[0][1] in self.missing
+
     def receive(self, order: float) -> None:
         """Moves past an outcome, and past any earlier outcome that the handler has not requested."""
         self.is_ahead |= order >= self._received

@@ -244,7 +244,7 @@ class WorkflowMethods(_BlockingSteps):
 
     def join_steps(self, seconds: float) -> bool:
         """Waits for the threads of steps that have timed out or were abandoned. Returns whether all of them have exited."""
-        threads = [] if self._workflow is None else self._workflow.threads
+        threads = {} if self._workflow is None else self._workflow.threads
         deadline = now() + seconds
         for thread in threads:
             thread.join(max(deadline - now(), 0))
@@ -283,6 +283,13 @@ class WorkflowMethods(_BlockingSteps):
         if self._has_steps and not cast("Task", self).ended:
             self.load_steps()
             self._run.review(error, wait)
+
+    async def finish_branches(self) -> None:
+        """Lets the other asyncio tasks of a handler that has returned or continued receive their `run` steps."""
+        if self._workflow is not None and self._workflow.must_finish_branches:
+            from .awaiting import CallScheduler  # noqa: PLC0415  That module imports asyncio, which is slow.
+
+            await CallScheduler.of(self._workflow).finish_branches()
 
     async def close_steps(self, error: BaseException | None) -> None:
         """Marks the end of an asynchronous handler, whose other asyncio tasks may still await steps."""

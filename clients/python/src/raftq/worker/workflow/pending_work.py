@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 current_scope: ContextVar[HandlerScope | None] = ContextVar("scope", default=None)
 #: The step whose code is running. The variable also identifies the run, because a thread can outlive its job.
 current_step: ContextVar[tuple[RunRules, Step] | None] = ContextVar("step", default=None)
+#: The continuation that the calling asyncio task has requested, after which that task runs no step.
+current_continuation: ContextVar[BaseException | None] = ContextVar("continuation", default=None)
 
 #: The functions for which each thread has called steps. The threads of a shared pool are older than most of their handlers.
 _served_functions: WeakKeyDictionary[threading.Thread, set[str]] = WeakKeyDictionary()

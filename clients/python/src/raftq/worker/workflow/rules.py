@@ -28,11 +28,12 @@ from ...spec import serialize_spec
 from ..signals import Stopped
 from ..task import Fail, Interrupted, Task, _ms
 from ..updates import excess_of
+from .captures import Captures
 from .child_job import ChildJob
 from .divergence import Diverged, difference
 from .history import History, ReplayPosition, is_undo
 from .methods import Continued, Suspended
-from .pending_work import HandlerScope, current_step
+from .pending_work import HandlerScope, current_continuation, current_step
 from .rejection import INVALID_STEP
 from .step import Rebuild, Step, StepOptions, StepType
 
@@ -64,6 +65,8 @@ class RunRules(ABC):
         #: Why no further step runs.
 
         self.ending: BaseException | None = None
+        #: A continuation that becomes the ending once the other branches have received their `run` steps.
+        self.continuation: BaseException | None = None
         #: Whether `ending` still has to replace the handler's outcome.
         self.decides_outcome = True
         #: Whether the handler has ended before any step ended the run.
@@ -84,7 +87,7 @@ class RunRules(ABC):
         #: The time of the latest call or outcome of a step.
         self.active_at = now()
         #: The threads that have run the code of steps.
-        self.threads: list[threading.Thread] = []
+        self.threads: dict[threading.Thread, Step] = {}
         #: Guards all state of the run.
 
         self.changed = threading.Condition()
@@ -96,6 +99,7 @@ class RunRules(ABC):
         #: The steps that the handler has called.
         self.names: set[str] = set()
         self._default_scope = HandlerScope(task.title)
+        self._captures = Captures()
 
     @abstractmethod
     def notify(self) -> None:
@@ -341,7 +345,7 @@ class RunRules(ABC):
         if (outer := self.enclosing_step) is not None:
             outer.has_nested_step = True
             self.reject(name, f"it is inside step {outer.name!r}; call steps only from the handler")
-        if self.is_over:
+        if self.is_over or (self.continuation is not None and current_continuation.get() is self.continuation):
             raise Suspended
         self.check_name(name, NAME_BYTES_MAX)
 
@@ -389,7 +393,12 @@ class RunRules(ABC):
         except TypeError as error:
             self.reject(step.name, f"its undo must be a function that takes the step's arguments: {error}")
 
-        step.undo = partial(undo, *args, **kwargs)
+        if name := self._captures.find_stale(undo):
+            hint = "give the undo a parameter `result` for the step's result, and pass other values as arguments"
+            self.reject(step.name, f"its undo uses the variable {name!r}, which still has an earlier value; {hint}")
+
+        function = partial(undo, *args, **kwargs)
+        step.undo = self._captures.remember(function) if self.is_undoing else lambda: function
         stored = self.history.steps.get(step.name)
         step.must_declare_undo = stored is None or stored.undo not in ("pending", "done")
 

@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NoReturn
 
+from ..._running_job import has_own_process
 from ..._transport.clock import now
 from ..._wire.request import Fields
 from ..task import Fail, Interrupted, Task, _ms
@@ -22,7 +23,7 @@ from .divergence import Diverged, list_steps, skipped
 from .history import ReplayPosition
 from .methods import Continued, Suspended, is_step_failure
 from .outbox import Outbox
-from .pending_work import is_in_event_loop
+from .pending_work import current_continuation, is_in_event_loop
 from .receipt import Receipt
 from .rejection import INVALID_STEP
 from .rules import INNER_NAME_BYTES_MAX, Enter, RunRules
@@ -176,7 +177,7 @@ class RunState(RunRules):
         """Raises `Suspended` instead of letting the handler submit what an earlier or later run would also submit."""
         self.load()
         with self.changed:
-            if self.is_reviewed or self.is_closed or isinstance(self.ending, Continued):
+            if self.is_reviewed or self.is_closed or isinstance(self.ending or self.continuation, Continued):
                 return
             is_repeated = self.is_behind and any(step.type != "run" for step in self.history.steps.values())
             if is_repeated or any(step.type != "run" and not call.is_ready for call, step in self.calls.values()):
@@ -192,15 +193,20 @@ class RunState(RunRules):
             self.fail(f"cannot continue as a new job: {error}")
         else:
             with self.changed:
-                if self.ending is None:
-                    self._note_unreceived()
-                self.end(ending)
+                self.continuation = self.continuation or ending
+                if self.task.asyncio_task is not None and is_in_event_loop() and self.must_finish_branches:
+                    current_continuation.set(self.continuation)
+                else:
+                    self.close(None)
         raise Suspended
 
     def close(self, error: BaseException | None) -> bool:
         """Marks the end of the handler, after which no step starts. Returns whether the running steps must end first."""
         with self.changed:
-            if self.ending is None:
+            if self.ending is None and self.continuation is not None:
+                self.ending = self.continuation
+                self._note_unreceived()
+            elif self.ending is None:
                 self.decides_outcome = False
                 self.is_closed = True
                 self.has_step_failed = is_step_failure(error) and not self.is_undoing
@@ -230,8 +236,22 @@ class RunState(RunRules):
                 failure = Fail(INVALID_STEP, f"cannot end the workflow: {cause}", retryable=False)
                 self._replace_ending(Interrupted() if self.must_stop else failure)
             with self.changed:
-                while self.executing and not (self.must_stop or self.enclosing_step or is_in_event_loop()):
+                while (self.executing or self._could_outlast_undo) and not (
+                    self.must_stop or self.enclosing_step or is_in_event_loop()
+                ):
                     self.changed.wait(POLL_INTERVAL_S)
+
+    @property
+    def must_finish_branches(self) -> bool:
+        """Whether a return or a continuation must wait, because a branch has yet to receive a step."""
+        has_code = any(step.type == "run" and step.status != "abandoned" for _, step in self.calls.values())
+        return (has_code or (self.is_behind and bool(self.ready))) and not (self.is_over or self.must_stop)
+
+    @property
+    def _could_outlast_undo(self) -> bool:
+        """Whether a failure must wait for the thread of a step that has timed out. A job's own process is replaced instead."""
+        is_running = any(step.undo and thread.is_alive() for thread, step in self.threads.items())
+        return is_running and self.has_step_failed and not has_own_process() and now() < self.last_moment
 
     def undo(self, stop: BaseException | None, wait: undo.Await | None) -> BaseException:
         """Returns the outcome of an undo run. `stop` is what has ended its replay."""

@@ -73,8 +73,8 @@ class Step:
         self.failures = 0
         self.due_at: float | None = None
 
-        #: The undo with the step's arguments, and whether the cluster has yet to store that there is one.
-        self.undo: Callable[..., Any] | None = None
+        #: Returns the undo with the step's arguments. The cluster may have yet to store that there is one.
+        self.undo: Callable[[], Callable[..., Any]] | None = None
         self.undo_takes_result = False
         self.must_declare_undo = False
 

@@ -58,11 +58,11 @@ def expire(run: RunState, step: Step) -> None:
         _finish(run, step, lambda: _time_failure(run, step))
 
 
-def start_thread(run: RunState, work: Callable[[], None]) -> None:
+def start_thread(run: RunState, step: Step, work: Callable[[], None]) -> None:
     """Runs the code of a step in a dedicated thread, which has the caller's context variables."""
     thread = threading.Thread(target=contextvars.copy_context().run, args=(work,), name="raftq step", daemon=True)
     with run.changed:
-        run.threads = [*(other for other in run.threads if other.is_alive()), thread]
+        run.threads = {other: its_step for other, its_step in run.threads.items() if other.is_alive()} | {thread: step}
         thread.start()
 
 

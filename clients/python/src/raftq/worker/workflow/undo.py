@@ -37,6 +37,8 @@ def run_all(run: RunState, wait: Await) -> BaseException:
     stored = run.history.steps
     due = [step for name, step in run.undos.items() if name not in stored or stored[name].undo != "done"]
     due.sort(key=lambda step: stored[step.name].position if step.name in stored else math.inf)
+    # One undo can change what another has captured, which must not count as a change by the handler.
+    functions = {step: step.undo() for step in due if step.undo}
     fields = {"since": run.history.version, "reached": len(stored), "receipt": run.receipt.fields()}
 
     def record(steps: list[Step], undos: list[str]) -> None:
@@ -54,19 +56,19 @@ def run_all(run: RunState, wait: Await) -> BaseException:
                 run.resumes = True
                 return Interrupted() if run.must_stop else Suspended()
             fields["reached"] = len(stored) + count
-            record([_execute(run, step, wait)], [])
+            record([_execute(run, step, functions[step], wait)], [])
     except Exception as error:  # noqa: BLE001  Any error fails the attempt.
         return Interrupted() if run.must_stop else error
     return Undone()
 
 
-def _execute(run: RunState, step: Step, wait: Await) -> Step:
+def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Await) -> Step:
     undo = Step(f"undo({step.name})", "run", None)
     started_at = now()
     arguments = {"result": run.value_of(step) if step.status == "success" else None} if step.undo_takes_result else {}
     try:
         with run.inside(undo):
-            result = step.undo(**arguments) if step.undo else None
+            result = function(**arguments)
             if inspect.isawaitable(result):
                 wait(result)
     except Suspended:
