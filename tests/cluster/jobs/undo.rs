@@ -156,15 +156,18 @@ fn fail_undo_keeps_the_job_visibly_failed_until_a_retry_continues() {
 }
 
 #[test]
-fn restart_from_step_keeps_its_pending_undo() {
+fn restart_from_step_with_pending_undo_needs_a_cancel_first() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     fail(&session, &start_order(&session, json!({})), false);
 
-    session.verb(1, "retry", json!({"from_step": "charge"}));
+    let refused = bash(&cluster, "raftq retry 1 --from charge");
+    assert!(refused.stderr.contains("step 'charge' has a pending undo"), "{}", refused.stderr);
 
-    let expected = json!([["success", "pending", null], ["started", "pending", true]]);
-    assert_eq!(granted_steps(&claim_with_undos(&session), &["status", "undo", "optional"]), expected);
+    session.verb(1, "cancel", json!({}));
+    undo_all(&session, &["charge", "reserve"]);
+    session.verb(1, "retry", json!({"from_step": "reserve"}));
+    assert_eq!(granted_steps(&claim_with_undos(&session), &["name"]), json!([]));
 }
 
 #[test]

@@ -29,9 +29,10 @@ impl JobFilter {
         Self { query: JobListQuery { queue: Some(queue.to_owned()), ..self.query }, ..self }
     }
 
-    /// Selects the jobs in this group.
+    /// Selects the jobs in this group, except for those that were replaced or pruned.
     pub fn group(self, group: &str) -> Self {
-        Self { query: JobListQuery { group: Some(group.to_owned()), ..self.query }, ..self }
+        let members = Some("current".to_owned());
+        Self { query: JobListQuery { group: Some(group.to_owned()), members, ..self.query }, ..self }
     }
 
     /// Selects the jobs in this state. Repeat the call to accept several states.

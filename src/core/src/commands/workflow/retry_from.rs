@@ -3,13 +3,13 @@
 //! The steps are discarded from the last to the first, so the remaining history is always one that the job once had. If
 //! the entry's budget runs out, the job is on hold until the request continues in a later entry.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::CancelHow,
     ids::JobId,
-    job::{Status, Suspension},
+    job::{Job, Status, Suspension},
     limits,
     refusal::{Refusal, StateCause},
     remainder::POSTPONED,
@@ -44,8 +44,23 @@ pub fn check(view: RequestView, id: JobId, step: &str) -> Result<(AuthorizedJob,
     if let Some((_, name)) = job.first_undone().filter(|(undone, _)| *undone < first) {
         return Err(StateCause::StepUndone { name: (&**name).into() }.into());
     }
+    if let Some(name) = last_pending_undo(view, job, first..end) {
+        let message = format!(
+            "step '{name}' has a pending undo, which would cover only the step's next execution; cancel the job to \
+             run its undos, or add --force to skip them, and then retry it"
+        );
+        return Err(Refusal::invalid("from_step", message));
+    }
     let (target, action) = requeue::check_restart(view, job.id)?;
     Ok((target, action, first..end))
+}
+
+fn last_pending_undo(view: RequestView, job: &Job, positions: Range<u32>) -> Option<Arc<str>> {
+    if job.pending_undos() == 0 {
+        return None;
+    }
+    let mut steps = positions.rev().filter_map(|position| view.read(StepId { job: job.id, position }.key()));
+    steps.find(|step| step.undo == StepUndo::Pending).map(|step| step.name)
 }
 
 fn retry_job(context: &mut ApplyContext, id: JobId, step: &str) -> Result<JobBrief, Refusal> {
@@ -107,7 +122,7 @@ fn discard_steps(context: &mut ApplyContext, job: JobId, positions: Range<u32>) 
             error: None,
             cause: StepCause::default(),
             is_discarded: true,
-            // A pending undo stays, because the step has had its effect.
+            // An undo that a forced cancellation has skipped is due again once its step runs.
             undo: if step.undo == StepUndo::Done { StepUndo::Absent } else { step.undo },
             ..*step
         };
