@@ -7,6 +7,17 @@ use crate::ClientError;
 tokio::task_local! {
     /// The ID of the job whose handler is running.
     pub(crate) static RUNNING_JOB: u64;
+    /// Present while a handler is running, except within its steps.
+    pub(crate) static ADMISSION: Option<Admission>;
+}
+
+/// Decides whether a handler may send a submission or a signal, and otherwise returns the reason.
+pub(crate) type Admission = Box<dyn Fn() -> Result<(), &'static str> + Send + Sync>;
+
+/// Refuses a submission or a signal that a workflow's replay would repeat.
+pub(crate) fn admit_submission() -> Result<(), ClientError> {
+    let admitted = ADMISSION.try_with(|admit| admit.as_ref().map_or(Ok(()), |admit| admit())).unwrap_or(Ok(()));
+    admitted.map_err(|problem| ClientError::Usage(format!("cannot send the request: {problem}")))
 }
 
 /// Returns the job of the current handler, or else the job whose command runs this process.

@@ -18,7 +18,7 @@ use super::{
     signal::{SignalRecipient, note_recipient},
     waiter,
 };
-use crate::{Client, ClientError, encoding::encode_exact, worker::admit_submission};
+use crate::{Client, ClientError, encoding::encode_exact, running_job::admit_submission};
 
 /// A submitted job whose result has the type `T`. Dropping the handle does not affect the job.
 pub struct JobHandle<T = Value> {

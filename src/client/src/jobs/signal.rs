@@ -9,7 +9,7 @@ use raftq_api::{
 use serde::Serialize;
 
 use super::{JobHandle, NewJob, handle::random_signal_key, new_job::encoding_error};
-use crate::{Client, ClientError, encoding::encode_exact, worker::admit_submission};
+use crate::{Client, ClientError, encoding::encode_exact, running_job::admit_submission};
 
 /// A signal from [`Client::signal`]. Awaiting it returns the job that has received it.
 #[must_use = "a signal is not sent until you await it"]

@@ -21,8 +21,8 @@ use crate::{
     Client, ClientError, EndpointCall,
     batcher::{self, BatchRequest, BatchRoute, Batcher},
     error::{ResponseError, unexpected_response},
-    idempotency, running_job,
-    worker::admit_submission,
+    idempotency,
+    running_job::{self, admit_submission},
 };
 
 pub(crate) type SubmitMiddleware = Arc<dyn Fn(NewJob) -> NewJob + Send + Sync>;

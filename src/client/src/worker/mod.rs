@@ -38,7 +38,6 @@ use futures::FutureExt;
 use tokio::{runtime, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::workflow::admit_submission;
 pub use self::{
     failure::{Failure, Interrupt},
     handler::Next,

@@ -19,12 +19,13 @@ use super::{
     run::{Progress, Run},
     undo::run_undos,
 };
-use crate::{ClientError, Failure, Task};
+use crate::{
+    Failure, Task,
+    running_job::{ADMISSION, Admission},
+};
 
 tokio::task_local! {
     static SCOPE: Scope;
-    /// The attempt whose handler is running, except within its steps.
-    pub(super) static HANDLER: Option<Task>;
 }
 
 /// The code that is being polled.
@@ -57,16 +58,11 @@ pub(in crate::worker) async fn run_handler<T>(
     task: &Task,
     handler: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let caught = AssertUnwindSafe(HANDLER.scope(Some(task.clone()), handler)).catch_unwind();
+    let own = task.clone();
+    let admission: Admission = Box::new(move || own.workflow().change(|run| run.admit_submission(own.interrupt())));
+    let caught = AssertUnwindSafe(ADMISSION.scope(Some(admission), handler)).catch_unwind();
     let result = caught.await.unwrap_or_else(|payload| Err(Failure::from_panic(payload)));
     if task.workflow().inspect(|run| run.undos.is_collecting) { Err(Box::pin(run_undos(task)).await) } else { result }
-}
-
-/// Refuses a submission or a signal that a workflow's replay would repeat.
-pub(crate) fn admit_submission() -> Result<(), ClientError> {
-    let Ok(Some(task)) = HANDLER.try_with(Clone::clone) else { return Ok(()) };
-    let admission = task.workflow().change(|run| run.admit_submission(task.interrupt()));
-    admission.map_err(|problem| ClientError::Usage(format!("cannot send the request: {problem}")))
 }
 
 /// Runs a future that can use steps. If the workflow ends the run, the future is dropped.

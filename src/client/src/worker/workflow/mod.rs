@@ -31,7 +31,6 @@ use std::{
 
 use tokio::{sync::watch, time::sleep_until};
 
-pub(crate) use self::driver::admit_submission;
 use self::run::{Demand, Run, SlotState};
 pub(super) use self::{
     cache::HistoryCache,

@@ -16,7 +16,7 @@ use serde_json::{Value, value::RawValue};
 
 use super::{
     StepError, StepFuture, StepOptions,
-    driver::{HANDLER, Scope},
+    driver::Scope,
     history::{StepOutcome, StepOutput, StepShape},
     run::{INNER_NAME_BYTES_MAX, Run, StepCall, Turn, check_name},
     undo::{Decoder, Undo},
@@ -25,8 +25,11 @@ use crate::{
     ClientError, Failure, Kind, NewJob, Submit, Task,
     encoding::{catch_panic, encode_typed},
     request::millis,
+    running_job::ADMISSION,
     worker::task::check_encoded,
 };
+
+type ChildResults<T> = Result<Vec<T>, StepError>;
 
 const RESULT_BYTES_MAX: usize = 2 << 20;
 
@@ -123,7 +126,7 @@ impl Task {
         &self,
         name: impl AsRef<str>,
         jobs: impl IntoIterator<Item = J>,
-    ) -> StepFuture<Vec<J::Output>, impl Future<Output = Result<Vec<J::Output>, StepError>>> {
+    ) -> StepFuture<Vec<J::Output>, impl Future<Output = ChildResults<J::Output>>> {
         self.children(name, jobs.into_iter().map(J::into_job).collect(), StepOutput::values)
     }
 
@@ -196,7 +199,7 @@ impl<'a> Step<'a> {
         code: impl FnOnce() -> R,
     ) -> Result<T, StepError> {
         self.open(StepShape::default(), || Ok(None)).unwrap_or_else(|problem| self.fail_job(&problem));
-        let output = self.complete(HANDLER.scope(None, run_code(code, self.options.timeout))).await?;
+        let output = self.complete(ADMISSION.scope(None, run_code(code, self.options.timeout))).await?;
         self.decode(output, StepOutput::value).await
     }
 
