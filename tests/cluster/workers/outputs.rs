@@ -132,7 +132,7 @@ fn watch_during_backoff_prints_retry_time() {
     let id = Session::new(&cluster, "default").submit(&spec).to_string();
     let _watch = Process::start(&cluster, "watch", &["watch", &id]);
     let printed = || fs::read_to_string(cluster.directory().join("watch.log")).unwrap();
-    let expected = format!("job {id} is waiting until ");
+    let expected = format!("job {id} is retrying at ");
     eventually("it says so", SOON, || (printed().contains("tried\n") && printed().contains(&expected)).then_some(()));
 }
 

@@ -582,7 +582,7 @@ mod tests {
             ("archived > false", "cannot order by `archived`; expected true or false"),
             ("status = bogus", "`bogus`; expected one of queued, "),
             ("name = x or status in (running, Running)", "`status` cannot be `Running`; expected one of "),
-            ("status = on-hold", "`status` cannot be `on-hold`; use state = on_hold"),
+            ("status in (queued, on-hold)", "`status` cannot be `on-hold`; use state = on_hold"),
             ("state = queued", "`state` cannot be `queued`; expected one of waiting, "),
             ("status != 5", "`status` cannot be `5`; expected one of "),
             ("status < running", "cannot order by `status`; expected one of "),
