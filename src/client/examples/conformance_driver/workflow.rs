@@ -94,7 +94,7 @@ enum Condition {
 #[serde(untagged)]
 enum Step {
     Run(Box<Run>),
-    All { all: String, jobs: Vec<Job>, undo: Option<Code> },
+    All { all: String, jobs: Vec<Job>, undo: Option<Box<Code>> },
     Sleep { sleep: String, ms: u64 },
     Wait { wait: String, signal: Option<String>, timeout_ms: Option<u64> },
 }
@@ -259,7 +259,7 @@ impl Step {
             Self::Run(run) => run.execute(task).await,
             Self::All { all, jobs, undo } => {
                 let jobs: Vec<NewJob> = jobs.into_iter().map(NewJob::from).collect();
-                with_undo(task.all(&all, jobs), task, &all, undo).await.map(Value::from)
+                with_undo(task.all(&all, jobs), task, &all, undo.map(|code| *code)).await.map(Value::from)
             }
             Self::Sleep { sleep, ms } => task.sleep(sleep, Duration::from_millis(ms)).await.map(Value::from),
             Self::Wait { wait, signal, timeout_ms } => {

@@ -147,7 +147,7 @@ impl DryRun {
 
         match command {
             Command::Requeue { .. } | Command::RetryFrom { .. } | Command::EditAndRestart { .. } => {
-                self.record_retry(view, prediction.job)
+                self.record_retry(view, prediction.job);
             }
             Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
                 let key = edit.spec.iter().flatten().find_map(|spec| spec.unique.clone());

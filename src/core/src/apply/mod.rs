@@ -167,11 +167,10 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::Pause { queue, paused } => commands::admin::pause::pause(context, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(context, queue.as_ref(), *for_ms),
         Command::Pool(change) => commands::admin::pool::update_pool(context, change),
-        Command::Limit { name, max } => commands::admin::limit::change_limit(
-            context,
-            name,
-            &LimitChange { max: Some(*max), ..LimitChange::default() },
-        ),
+        Command::Limit { name, max } => {
+            let change = LimitChange { max: Some(*max), ..LimitChange::default() };
+            commands::admin::limit::change_limit(context, name, &change)
+        }
         Command::EditLimit { name, change } => commands::admin::limit::change_limit(context, name, change),
         Command::CreateLimit { name, change } => commands::admin::limit::create_limit(context, name, change),
         Command::Fair { queue, fair } => commands::admin::fair::set_fair(context, queue, *fair),

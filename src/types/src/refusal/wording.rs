@@ -202,6 +202,20 @@ fn describe_constraint(constraint: Constraint) -> String {
 
 const TENANT_KEY_HINT: &str = "include the tenant in the key, or with --key, give each tenant its own group";
 const FAILED_KEY_HINT: &str = "this submission cannot take that job over, so retry or cancel it, or choose another key";
+const HIDDEN_DEPENDENCY_FAILED: &str =
+    "cannot retry the job: a dependency did not have the required outcome; submit the job again";
+const NOT_RESTARTABLE: &str =
+    "cannot restart the workflow: it has not stopped, or is undoing its steps; put a waiting workflow on hold first";
+const DEFERRED_DEPENDENT: &str = "a deferred child job depends on this job; cancel the child job first";
+const APPLICATION_NAME_TAKEN: &str = "an application with this name has schedules in other queues; choose another name";
+const TOO_MANY_IDEMPOTENCY_NAMES: &str =
+    "too many idempotency key names are in use; reuse an existing name, or retry later";
+const TOO_MANY_ENVIRONMENTS: &str =
+    "too many distinct environments are stored; submit without an environment, or delete the jobs that use them";
+const GRACE_EXPIRED: &str =
+    "the job did not stop within its grace period, so its lease is not renewed; report its outcome";
+const PENDING_UNDOS: &str =
+    "the workflow has pending undos; run them with `raftq cancel`, or discard them with --force";
 const KEY_OF_OTHER_LINE: &str = "cannot use the unique key: a job of another tenant or kind has it in the same \
                                  request; include the tenant and the kind in the key";
 
@@ -258,27 +272,20 @@ fn describe_state(cause: &StateCause) -> String {
             describe_failed_dependency(&format!("job {id}"), *status, *required)
         }
         StateCause::GroupFailed { status, required } => describe_failed_dependency("the group", *status, *required),
-        StateCause::HiddenDependencyFailed => {
-            "cannot retry the job: a dependency did not have the required outcome; submit the job again".to_owned()
-        }
+        StateCause::HiddenDependencyFailed => HIDDEN_DEPENDENCY_FAILED.to_owned(),
         StateCause::AmbiguousCallback { group, earlier } => ambiguous_callback(group, *earlier),
         StateCause::SeveralRuns { group } => several_runs(group),
         StateCause::LimitExists { name } => format!("the limit {name} already exists; edit it, or choose another name"),
         StateCause::ScheduleChanged { name } => format!("the schedule {name} has changed meanwhile; repeat the edit"),
         StateCause::StepNotWaiting { name } => format!("cannot send the signal: step '{name}' is not waiting for it"),
-        StateCause::NotRestartable => {
-            "cannot restart the workflow: it has not stopped, or is undoing its steps; put a waiting workflow on hold first"
-                .to_owned()
-        }
+        StateCause::NotRestartable => NOT_RESTARTABLE.to_owned(),
         StateCause::NoBatch { group } => {
             format!("there is no group '{group}' whose jobs you may change; `raftq group list` lists the groups")
         }
         StateCause::NodeIsBehind => "the node is still catching up with the cluster; retry shortly".to_owned(),
         StateCause::BudgetSpent => "the cluster is busy with other work; retry shortly".to_owned(),
         StateCause::DependentsPending => "the job's dependents are still being updated; retry shortly".to_owned(),
-        StateCause::DeferredDependent => {
-            "a deferred child job depends on this job; cancel the child job first".to_owned()
-        }
+        StateCause::DeferredDependent => DEFERRED_DEPENDENT.to_owned(),
         StateCause::TokenExists { name } => format!("token {name} already exists; generate another ID"),
         StateCause::TokenRevoked { name } => format!("the token {name} was revoked; create a new token"),
         StateCause::TokenStillValid { name } => format!("the token {name} is still valid; revoke it first"),
@@ -292,9 +299,7 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::OwnedByApplication { name, application } => {
             format!("{name} belongs to the application {application}; prune it there first, or choose another name")
         }
-        StateCause::ApplicationNameTaken => {
-            "an application with this name has schedules in other queues; choose another name".to_owned()
-        }
+        StateCause::ApplicationNameTaken => APPLICATION_NAME_TAKEN.to_owned(),
         StateCause::ScheduleNameTaken => "another schedule has this name".to_owned(),
         StateCause::PoolNameTaken { name } => {
             format!("{name} is the name of a node's pool; choose another worker name")
@@ -304,24 +309,15 @@ fn describe_state(cause: &StateCause) -> String {
         }
         // Released clients match the prefix "there are ".
         StateCause::LimitReached { kind, max } => format!("there are {max} {}", describe_limit(*kind)),
-        StateCause::TooManyIdempotencyNames => {
-            "too many idempotency key names are in use; reuse an existing name, or retry later".to_owned()
-        }
-        StateCause::TooManyEnvironments => {
-            "too many distinct environments are stored; submit without an environment, or delete the jobs that use them"
-                .to_owned()
-        }
+        StateCause::TooManyIdempotencyNames => TOO_MANY_IDEMPOTENCY_NAMES.to_owned(),
+        StateCause::TooManyEnvironments => TOO_MANY_ENVIRONMENTS.to_owned(),
         StateCause::SpecTooLarge { max } => format!("a job's spec must have at most {max} bytes"),
-        StateCause::GraceExpired => {
-            "the job did not stop within its grace period, so its lease is not renewed; report its outcome".to_owned()
-        }
+        StateCause::GraceExpired => GRACE_EXPIRED.to_owned(),
         StateCause::JobTooLarge { max } => format!("spec, outputs and results of a job must have at most {max} bytes"),
         StateCause::StepChanged { name } => format!(
             "step '{name}' was recorded with another type or other children; restore the code, or use `raftq retry --from`"
         ),
-        StateCause::PendingUndos => {
-            "the workflow has pending undos; run them with `raftq cancel`, or discard them with --force".to_owned()
-        }
+        StateCause::PendingUndos => PENDING_UNDOS.to_owned(),
         StateCause::StepUndone { name } => format!(
             "cannot continue the workflow: step '{name}' was undone; use `raftq retry --from` with that step or an \
              earlier one, or `raftq rerun`"

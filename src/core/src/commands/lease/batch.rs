@@ -223,7 +223,7 @@ fn apply_action<'a>(
 
         LeaseAction::Record(new) => record::record(context, target, StepCall { new, report: run, receipt, history })?,
         LeaseAction::Suspend(new) => {
-            suspend::suspend(context, target, StepCall { new, report: run, receipt, history })?
+            suspend::suspend(context, target, StepCall { new, report: run, receipt, history })?;
         }
         LeaseAction::With(action, modifier) => apply_modified_action(context, target, action, modifier, facts)?,
     }

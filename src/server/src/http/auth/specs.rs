@@ -15,7 +15,7 @@ pub fn for_each(command: &mut Command, visit: &mut dyn FnMut(&mut Arc<Spec>)) {
             jobs.iter_mut().flatten().for_each(visit);
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } | Command::EditAndRestart { edit, .. } => {
-            edit.spec.iter_mut().flatten().for_each(visit)
+            edit.spec.iter_mut().flatten().for_each(visit);
         }
         Command::Schedule(
             ScheduleChange::Put { definition, .. } | ScheduleChange::PutUnlessDeployed { definition, .. },
