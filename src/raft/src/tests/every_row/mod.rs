@@ -5,6 +5,7 @@ mod applications;
 mod inventory;
 mod mailbox;
 mod omissions;
+mod replays;
 mod runs;
 mod step_outcomes;
 
@@ -445,6 +446,8 @@ async fn fill(leader: &Node) {
     workflow(leader).await;
     step_outcomes::final_run(leader).await;
     mailbox::continued_entity(leader).await;
+    replays::diverged(leader).await;
+    replays::woken(leader).await;
     batches(leader).await;
     runs::submit_from_run(leader).await;
     devices(leader).await;

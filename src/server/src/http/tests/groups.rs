@@ -82,6 +82,9 @@ async fn group_with_limited_token_reveals_no_other_jobs() {
     let submitter = cluster.token("submitter", &["submit"], &[]).await;
 
     assert_eq!(cluster.get_as(&reader, "/v1/groups/night").await.ok()["total"], 1);
-    cluster.get_as(&submitter, "/v1/groups/night").await.assert_error(403, "forbidden");
+    cluster.get_as(&submitter, "/v1/groups/night").await.assert_error(404, "not_found");
+
+    cluster.submit_as(&submitter, r#"{"kind":"x","groups":["night"]}"#).await;
+    assert_eq!(cluster.get_as(&submitter, "/v1/groups/night").await.ok()["total"], 1);
     cluster.end().await;
 }

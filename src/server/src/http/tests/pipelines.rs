@@ -66,8 +66,7 @@ async fn retry_by_selection_never_lifts_hold() {
     }
     assert_eq!(job_field(&cluster, held, "wait_reasons").await[0]["code"], "on_hold");
 
-    // A retry by ID does lift the hold.
-    assert_eq!(cluster.job_action(held, "retry").await.ok()["job"]["status"], "queued");
+    cluster.job_action(held, "retry").await.assert_error(409, "conflict");
     cluster.end().await;
 }
 
