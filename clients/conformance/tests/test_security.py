@@ -118,6 +118,7 @@ def test_submit_with_untrusted_certificate_sends_nothing(scenario: Scenario, tok
     with closing(Proxy([scenario.cluster.addresses[1]], host, context)) as server:
         server.respond(bool, Response.error(403, "forbidden"))
         environment = {"RAFTQ_CA": str(trusted), "RAFTQ_TOKEN": token}
-        driver = scenario.driver(server.addresses.values(), timeout_ms=scenario.short_ms, environment=environment)
+        # A deadline that ends before the first handshake would hide the cause.
+        driver = scenario.driver(server.addresses.values(), timeout_ms=3 * scenario.short_ms, environment=environment)
         assert driver.error("submit", job=scenario.spec())["code"] == "unreachable"
         assert server.requests() == []
