@@ -99,6 +99,7 @@ COMMANDS = {
 #: The remaining commands, by the reason why job sets do not apply to them.
 EXEMPTIONS = {
     "A worker addresses the job of its lease": ["claim", "keepStdout", "keepStderr", "replaySteps"],
+    "A history belongs to one job, whose steps a check of a deploy replays": ["readHistory"],
     "The response has the bytes of one attempt": ["readStdout", "readStderr"],
     "The CLI's commands above resolve their selections through this route": ["selectJobs"],
     "A key names only a live job, which the story `entity` follows through continuations": ["signalByKey"],
