@@ -71,6 +71,7 @@ OTHERS = {
     ("LeaseItem", "do"),
     ("LeaseItem", "job"),
     ("LeaseItem", "lease"),
+    ("Signal", "op"),
 }
 
 

@@ -176,6 +176,7 @@ def check_leases(contract: Contract) -> None:
         invoke(f"read{stream}", job, op=0, attempt=1, **from_start)
     chunks = [{"job": job, "lease": held, "stderr": False, "from": 0, "data": "a"} for held in (lease, lease + 1)]
     assert invoke("keepChunks", body={"chunks": chunks})["next"] == [2, None]
+    invoke("keepChunks", body={"chunks": [{"job": job}]}, expect=400)
 
     invoke("showJob", job)
     invoke("whyJob", job)

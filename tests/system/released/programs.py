@@ -97,6 +97,11 @@ def run_typescript(tree: Path) -> Results:
     if failure := failure_of(run(["node", "build.js"], package)):
         return {"build": failure}
 
+    # The guides are compiled together, so the intended type errors of one would keep the others from running.
+    guides = package / "test/guides.test.js"
+    unchecked = '(page === "guides/workflows.md" ? "// @ts-nocheck\\n" : "") + guideProgram(page));'
+    guides.write_text(guides.read_text().replace("guideProgram(page));", unchecked))
+
     manual = "--test-name-pattern=^(run_quick_start|run_testing_example|run_real_node_example|generate_types)_"
     return {**run_node_tests(package, "guides"), **run_node_tests(package, "package", manual)}
 
