@@ -8,8 +8,10 @@ use super::*;
 pub async fn diverged(leader: &Node) {
     let id = submit_workflow(leader).await;
     let lease = claim_workflow(leader, id).await;
-    let marker = StepAction::Run { outcome: Ok(Some(json())), wall_ms: 1 };
-    call(leader, id, lease, LeaseAction::Record(one_step("changed(tax)", marker))).await;
+    for name in ["charge", "changed(tax)"] {
+        let action = StepAction::Run { outcome: Ok(Some(json())), wall_ms: 1 };
+        call(leader, id, lease, LeaseAction::Record(one_step(name, action))).await;
+    }
 
     diverge(leader, id, lease).await;
     propose_ok(leader, Command::AcceptCode { ids: vec![id] }).await;
