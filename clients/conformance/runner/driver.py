@@ -3,6 +3,7 @@
 import itertools
 import json
 import os
+import select
 import signal
 import subprocess
 import threading
@@ -36,6 +37,11 @@ class Driver:
         self._ids = itertools.count(1)
         self._responses: dict[int, Json] = {}
         self._events: defaultdict[str, list[Json]] = defaultdict(list)
+        self._output_lock = threading.Lock()
+        self._partial_line = bytearray()
+        assert self._process.stdout
+        self._output = self._process.stdout
+        os.set_blocking(self._output.fileno(), False)
         self._reader = threading.Thread(target=self._read, daemon=True)
         self._reader.start()
 
@@ -54,7 +60,9 @@ class Driver:
         return self.send(op, **fields).error()
 
     def events(self, name: str, /, **fields: object) -> list[Json]:
-        """The events so far that have this name and these field values."""
+        """The events that the driver has written so far, with this name and these field values."""
+        # The reader thread can lag behind what the scenario has learned from the cluster.
+        self._read_available()
         return [event for event in list(self._events[name]) if fields.items() <= event.items()]
 
     def wait_for_event(self, name: str, /, **fields: object) -> Json:
@@ -65,10 +73,11 @@ class Driver:
 
     def assert_stops_cleanly(self) -> None:
         assert not self.wait_for_event("stopped").get("error")
-        assert self._process.wait(PATIENCE_S) == 0
+        assert self.wait_for_exit() == 0
 
     def wait_for_exit(self) -> int:
-        return self._process.wait(PATIENCE_S)
+        until("the driver to exit", self.has_exited)
+        return self._process.returncode
 
     def has_exited(self) -> bool:
         return self._process.poll() is not None
@@ -101,17 +110,34 @@ class Driver:
         self._events[event["event"]].append(event)
 
     def _read(self) -> None:
-        assert self._process.stdout
-        with self._process.stdout as lines:
-            for line in lines:
-                if not line.endswith(b"\n"):
-                    return  # The driver was killed in the middle of a message.
+        poller = select.poll()
+        poller.register(self._output, select.POLLIN)
+        try:
+            while self._read_available():
+                poller.poll()
+        finally:
+            with self._output_lock:
+                self._output.close()
 
-                message = json.loads(line)
-                if "event" in message:
-                    self._on_event(message)
-                else:
-                    self._responses[message["id"]] = message
+    def _read_available(self) -> bool:
+        """Handles all complete messages in the pipe. Returns false once the output has ended."""
+        with self._output_lock:
+            try:
+                while not self._output.closed and (data := os.read(self._output.fileno(), 1 << 16)):
+                    *endings, rest = data.split(b"\n")
+                    for ending in endings:
+                        self._handle(json.loads(self._partial_line + ending))
+                        self._partial_line.clear()
+                    self._partial_line += rest
+            except BlockingIOError:
+                return True
+        return False
+
+    def _handle(self, message: Json) -> None:
+        if "event" in message:
+            self._on_event(message)
+        else:
+            self._responses[message["id"]] = message
 
 
 class Call:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 from local_cluster import Cluster, clean_environment
 
@@ -24,8 +25,8 @@ T = TypeVar("T")
 LONG_LEASE_MS = 3_600_000
 LONG_GRACE_S = 3600
 TIME_SCALES = (1, 3, 9, 27)
-#: A renewal has two thirds of its lease to pass through the client, the proxy and the nodes, and each of them can stall.
-STALL_SHARE = 1 / 3
+#: A scenario's shortest period is a quarter of `short_ms`, during which the client, the proxy and the nodes can each stall.
+STALL_SHARE = 1 / 12
 FINAL_STATUSES = ("success", "error", "canceled", "buried")
 
 
@@ -117,7 +118,9 @@ class Scenario:
 
     def enqueue_held(self, kind: str = "hold", **fields: object) -> int:
         """Submits a job that runs until `release` is called."""
-        return self.enqueue(kind, self.held_args(), **fields)
+        # Only `block` ignores a request to stop. The other handlers get all the time that they need to react.
+        defaults = {} if kind == "block" else {"grace_s": LONG_GRACE_S}
+        return self.enqueue(kind, self.held_args(), **defaults | fields)
 
     def enqueue_all(self, specs: Iterable[Json]) -> list[int]:
         defaults = {"lease_ms": LONG_LEASE_MS, "lost_limit": 1000, "backoff": {"base_ms": 1, "cap_ms": 1}}
@@ -134,6 +137,15 @@ class Scenario:
 
     def cancel(self, job_id: int) -> None:
         self.cluster.request("POST", f"/v1/jobs/{job_id}/cancel", {"kill": True})
+
+    def worker_name(self) -> str:
+        """The name of the first worker that has sent a claim."""
+        claims = until("a claim", lambda: self.proxy.requests(lambda request: request.path == "/v1/claim"))
+        return str(claims[0].json["worker"]["id"])
+
+    def evict_first_worker(self) -> None:
+        """Expires the worker's leases, however long they are."""
+        self.cluster.request("POST", f"/v1/workers/{quote(self.worker_name(), safe='')}/evict", {"force": True})
 
     def job(self, job_id: int) -> Json:
         return dict(self.cluster.request("GET", f"/v1/jobs/{job_id}"))

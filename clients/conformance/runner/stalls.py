@@ -1,5 +1,6 @@
 """Measures how long the machine keeps a scenario's processes from running."""
 
+import os
 import threading
 import time
 from collections import deque
@@ -15,6 +16,7 @@ class StallMeter:
 
     A thread loses time while it is ready but has no core, which the kernel counts. If the whole machine pauses, the kernel
     counts nothing, but the meter itself wakes up late. A process that sleeps or was frozen on purpose loses no time.
+    A process that a driver has started also loses its time on a core, because its start counts toward a job's deadlines.
     """
 
     def __init__(self, pids: Callable[[], Iterable[int]], window_s: float) -> None:
@@ -33,25 +35,37 @@ class StallMeter:
         self._thread.join()
 
     def _measure(self) -> None:
-        samples = deque([self._run_queue_times()], maxlen=SAMPLES_PER_WINDOW)
+        samples = deque([self._lost_times()], maxlen=SAMPLES_PER_WINDOW)
         is_last = False
         while not is_last:
             due = time.monotonic() + self._interval_s
             is_last = self._stopped.wait(self._interval_s)
-            latest = self._run_queue_times()
+            latest = self._lost_times()
             lateness_s = time.monotonic() - due
 
             waits_s = [total - samples[0].get(thread, 0) for thread, total in latest.items()]
             self.longest_s = max(self.longest_s, lateness_s, *waits_s)
             samples.append(latest)
 
-    def _run_queue_times(self) -> dict[str, float]:
-        """Returns the seconds that each thread has waited for a core since it started."""
+    def _lost_times(self) -> dict[str, float]:
+        """Returns the seconds that each thread has lost since it started."""
         times = {}
-        for pid in self._pids():
+        pids = set(self._pids())
+        for pid in pids | _descendants(pids - {os.getpid()}):
             # Processes and threads can exit at any moment.
             with suppress(OSError):
                 for thread in Path(f"/proc/{pid}/task").iterdir():
                     with suppress(OSError):
-                        times[thread.name] = int((thread / "schedstat").read_bytes().split()[1]) / 1e9
+                        running_ns, waiting_ns, _ = map(int, (thread / "schedstat").read_bytes().split())
+                        times[thread.name] = (waiting_ns if pid in pids else waiting_ns + running_ns) / 1e9
         return times
+
+
+def _descendants(pids: set[int]) -> set[int]:
+    children: set[int] = set()
+    for pid in pids:
+        with suppress(OSError):
+            for listing in Path(f"/proc/{pid}/task").glob("*/children"):
+                with suppress(OSError):
+                    children.update(map(int, listing.read_bytes().split()))
+    return children and children | _descendants(children)

@@ -82,14 +82,13 @@ def log_lines(scenario: Scenario, job_id: int) -> list[str]:
     return [line["text"] for line in scenario.cluster.request("GET", f"/v1/jobs/{job_id}/log")["log"]]
 
 
-def lose_worker_during(scenario: Scenario, job_id: int, step: str) -> None:
-    """Starts a worker, and kills it in this step unless the step has crashed it."""
+def lose_worker_during(scenario: Scenario, step: str) -> None:
+    """Starts the scenario's first worker, kills it in this step unless the step has crashed it, and expires its lease."""
     worker = scenario.driver()
     worker.send("work", queue=scenario.queue, slots=1, grace_ms=0)
-    # After a stall, the short lease can expire before the step starts.
-    until(f"the step {step}", lambda: worker.events("step", name=step) or scenario.job(job_id)["status"] in FINAL_STATUSES)
-    assert worker.events("step", name=step), "the job ended before its step started"
+    worker.wait_for_event("step", name=step)
     worker.close()
+    scenario.evict_first_worker()
 
 
 def suspend_as_released_worker(scenario: Scenario, job_id: int, outcomes: list[Json], **fields: object) -> None:

@@ -45,6 +45,7 @@ def test_concurrent_submits_share_requests(scenario: Scenario) -> None:
     assert len(distinct(scenario.proxy.requests(is_submission))) <= CALLS / 2
 
 
+@timing_sensitive
 def test_concurrent_submits_of_a_running_job_share_requests_that_name_it(scenario: Scenario) -> None:
     driver = scenario.driver(environment={"RAFTQ_JOB_ID": "17"})
     assert_each_caller_has_own_job(scenario, submit_concurrently(scenario, driver, numbered_submissions(scenario, range(CALLS))))

@@ -105,7 +105,11 @@ def test_operator_repairs_diverged_job_by_accepting_code_or_retrying_from_step(s
         send_signal(scenario, job_id, "approval")
     for job_id in jobs:
         wait_until_diverged(scenario, job_id)
+    # A diverged job runs again after its backoff, and a stop during that run would requeue it without the divergence.
+    scenario.cluster.request("PUT", f"/v1/queues/{scenario.queue}", {"paused": True})
+    until("the runs to end", lambda: all(job["status"] != "running" for job in scenario.jobs()))
     stop(worker)
+    scenario.cluster.request("PUT", f"/v1/queues/{scenario.queue}", {"paused": False})
 
     successor = scenario.driver()
     successor.ok("retry", job=accepted, accept_code=True)

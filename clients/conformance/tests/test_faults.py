@@ -44,6 +44,7 @@ def test_result_during_outage_longer_than_lease_is_delivered(scenario: Scenario)
     assert len(worker.events("started")) == 1
 
 
+@timing_sensitive
 def test_success_after_local_lease_deadline_is_delivered(scenario: Scenario) -> None:
     # As after an outage, the lease has run out for the worker but not for the cluster.
     def shorten_lease(_request: Request, forward: Forward) -> Response | None:

@@ -25,16 +25,14 @@ def test_time_limit_of_last_attempt_fails_running_step_and_compensates(scenario:
 
 
 @pytest.mark.parametrize("fault", ["crash_in_first_step", "killed_in_later_step"])
-@timing_sensitive
 def test_loss_of_last_attempt_fails_running_step_and_compensates(scenario: Scenario, fault: str) -> None:
     program = [{"run": "ship", "fail": "exit", "compensate": "refund"}]
     if fault == "killed_in_later_step":
         program = [{"run": "charge"}, held_step(scenario, "ship", compensate="refund")]
-    successor = scenario.driver()
-    job_id = enqueue(scenario, *program, lease_ms=scenario.short_ms, lost_limit=0)
-    lose_worker_during(scenario, job_id, "ship")
+    job_id = enqueue(scenario, *program, lost_limit=0)
+    lose_worker_during(scenario, "ship")
 
-    scenario.worker(driver=successor)
+    successor = scenario.worker()
     assert scenario.finished_job(job_id)["status"] == "buried"
     assert step_names(successor, job_id) == ["refund"]
     assert successor.wait_for_event("caught", name="ship")["reason"] == "lost_contact"
@@ -53,7 +51,7 @@ def test_unstorable_result_fails_its_step_and_compensates(scenario: Scenario) ->
 @function_workers
 @timing_sensitive
 def test_time_limit_and_retries_of_step_replace_those_of_job(scenario: Scenario) -> None:
-    slow = held_step(scenario, "slow", timeout_ms=scenario.short_ms // 5, retries=1, catch=True)
+    slow = held_step(scenario, "slow", timeout_ms=scenario.short_ms // 4, retries=1, catch=True)
     flaky = {"run": "flaky", "fail": "retryable", "retries": 2, "catch": True}
     with_more = enqueue(scenario, slow, flaky, retries=0)
     with_fewer = enqueue(scenario, {"run": "once", "fail": "retryable", "retries": 0, "catch": True}, retries=5)
@@ -62,18 +60,17 @@ def test_time_limit_and_retries_of_step_replace_those_of_job(scenario: Scenario)
     for job_id in (with_more, with_fewer):
         result_of(scenario, job_id)
 
+    worker.wait_for_events("step", 6)
     assert Counter(event["name"] for event in worker.events("step")) == {"slow": 2, "flaky": 3, "once": 1}
     assert {event["reason"] for event in worker.events("caught", name="slow")} == {"time"}
     worker.wait_for_event("step_interrupted", name="slow")
 
 
-@timing_sensitive
 def test_step_without_retries_runs_at_most_once_despite_crash(scenario: Scenario) -> None:
-    successor = scenario.driver()
     charge = {"run": "charge", "fail": "exit", "retries": 0, "catch": True}
-    job_id = enqueue(scenario, charge, {"run": "alert"}, lease_ms=scenario.short_ms, retries=5)
-    lose_worker_during(scenario, job_id, "charge")
+    job_id = enqueue(scenario, charge, {"run": "alert"}, retries=5)
+    lose_worker_during(scenario, "charge")
 
-    scenario.worker(driver=successor)
+    successor = scenario.worker()
     result_of(scenario, job_id)
     assert step_names(successor, job_id) == ["alert"]

@@ -1,7 +1,5 @@
 """Renewing and losing leases."""
 
-from urllib.parse import quote
-
 import pytest
 
 from runner.markers import command_worker, every_worker
@@ -83,7 +81,6 @@ def test_eviction_during_long_lease_signals_lost_lease(scenario: Scenario) -> No
     job_id = scenario.enqueue_held()
     worker = scenario.worker()
     worker.wait_for_event("started", job=job_id)
-    name = scenario.proxy.requests(lambda request: request.path == "/v1/claim")[0].json["worker"]["id"]
 
-    scenario.cluster.request("POST", f"/v1/workers/{quote(name, safe='')}/evict", {"force": True})
+    scenario.evict_first_worker()
     scenario.assert_interrupted(worker, job_id, "lost")

@@ -159,10 +159,11 @@ def test_replays_after_deploy_with_fewer_values_send_them_once(scenario: Scenari
 def test_replay_sends_value_of_branch_that_overtakes_another(scenario: Scenario) -> None:
     slow = [{"pause": str(scenario.release_file)}, {"emit": "slow"}]
     quick = [{"run": "draft"}, {"emit": "quick"}, {"wait": "review"}]
-    job_id = enqueue(scenario, {"parallel": [slow, quick]}, {"emit": "end"}, lease_ms=1000)
+    job_id = enqueue(scenario, {"parallel": [slow, quick]}, {"emit": "end"})
     first = scenario.worker(pending_work_ms=100)
     scenario.wait_for_job(job_id, "to open its wait", lambda _: "review" in step_statuses(scenario, job_id))
     first.close()
+    scenario.evict_first_worker()
 
     scenario.release()
     send_signal(scenario, job_id, "review")

@@ -91,10 +91,12 @@ def test_stop_after_grace_period_fails_interrupted_at_most_once_job(scenario: Sc
 @every_worker
 def test_stop_gives_interrupted_job_its_own_grace_period(scenario: Scenario) -> None:
     job_id = scenario.enqueue("block", scenario.held_args() | {"async": True}, grace_s=LONG_GRACE_S)
-    worker = scenario.worker(grace_ms=100)
-    worker.wait_for_event("started", job=job_id)
+    witness = scenario.enqueue_held()
+    worker = scenario.worker(slots=2, grace_ms=100)
+    worker.wait_for_events("started", 2)
 
     worker.send("stop")
+    scenario.wait_for_job(witness, "to be interrupted", lambda job: job["status"] == "queued")
     let_time_pass(DEFAULT_GRACE_MS + 600)
     assert scenario.job(job_id)["status"] == "running"
     assert worker.events("stopped") == []
@@ -115,7 +117,7 @@ def test_stop_during_starting_claim_returns_at_most_once_job_unused(scenario: Sc
 
     worker.ok("stop")
     # Nothing on the wire shows when the worker has noticed the stop.
-    let_time_pass(scenario.short_ms / 10)
+    let_time_pass(scenario.short_ms / 4)
     gate.open()
     worker.assert_stops_cleanly()
 

@@ -7,7 +7,7 @@ import pytest
 
 from runner.messages import Json
 from runner.polling import until
-from runner.scenario import Scenario
+from runner.scenario import Scenario, timing_sensitive
 
 #: Enough to block every thread of the Rust driver's runtime.
 BLOCKING_JOBS = 4
@@ -19,19 +19,14 @@ def enqueue_stubborn(scenario: Scenario, *, blocks_event_loop: bool = False, **f
     return scenario.enqueue("block", scenario.held_args() | {"async": not blocks_event_loop}, grace_s=1, **fields)
 
 
-def worker_name(scenario: Scenario) -> str:
-    claims = until("a claim", lambda: scenario.proxy.requests(lambda request: request.path == "/v1/claim"))
-    return str(claims[0].json["worker"]["id"])
-
-
 def registration(scenario: Scenario) -> Json:
     workers = scenario.cluster.request("GET", "/v1/workers")["workers"]
-    return next((worker for worker in workers if worker["id"] == worker_name(scenario)), {})
+    return next((worker for worker in workers if worker["id"] == scenario.worker_name()), {})
 
 
 def is_reported_as_stuck(scenario: Scenario) -> bool:
     problems = scenario.cluster.request("GET", "/v1/health")["problems"]
-    return any(problem["code"] == "worker_stuck" and worker_name(scenario) in problem["text"] for problem in problems)
+    return any(problem["code"] == "worker_stuck" and scenario.worker_name() in problem["text"] for problem in problems)
 
 
 def until_slowly(description: str, probe: Callable[[], object]) -> None:
@@ -42,8 +37,9 @@ def until_slowly(description: str, probe: Callable[[], object]) -> None:
     until(description, probe_after_pause)
 
 
+@timing_sensitive
 def test_stuck_handlers_are_reported_and_keep_their_slots_until_they_return(scenario: Scenario) -> None:
-    timed_out = enqueue_stubborn(scenario, timeout_s=1)
+    timed_out = enqueue_stubborn(scenario, timeout_s=scenario.short_ms / 1000)
     worker = scenario.worker(slots=2)
     worker.wait_for_event("handler_stuck")
     metadata = until("the registration to change", lambda: (registration(scenario).get("metadata") or {}).get("stuck_handlers"))
@@ -57,7 +53,7 @@ def test_stuck_handlers_are_reported_and_keep_their_slots_until_they_return(scen
     worker.wait_for_events("handler_stuck", 2)
     until("the status to name the worker", lambda: is_reported_as_stuck(scenario))
     assert scenario.job(waiting)["status"] == "queued"
-    assert worker_name(scenario) in str(scenario.cluster.request("GET", f"/v1/jobs/{waiting}/why")["explanation"])
+    assert scenario.worker_name() in str(scenario.cluster.request("GET", f"/v1/jobs/{waiting}/why")["explanation"])
 
     scenario.release()
     assert scenario.finished_job(waiting)["status"] == "success"
@@ -66,9 +62,10 @@ def test_stuck_handlers_are_reported_and_keep_their_slots_until_they_return(scen
 
 
 @pytest.mark.only("typescript", "rust")
+@timing_sensitive
 def test_event_loop_blocked_past_time_limit_is_reported_despite_free_slots(scenario: Scenario) -> None:
     for _ in range(BLOCKING_JOBS):
-        enqueue_stubborn(scenario, blocks_event_loop=True, timeout_s=1)
+        enqueue_stubborn(scenario, blocks_event_loop=True, timeout_s=scenario.short_ms / 1000)
     scenario.worker(slots=2 * BLOCKING_JOBS)
 
     until_slowly("the status to name the worker", lambda: is_reported_as_stuck(scenario))
@@ -78,11 +75,12 @@ def test_event_loop_blocked_past_time_limit_is_reported_despite_free_slots(scena
 
 
 @pytest.mark.parametrize("blocks_event_loop", [False, pytest.param(True, marks=pytest.mark.only("typescript"))])
+@timing_sensitive
 def test_stuck_worker_with_exit_option_unregisters_and_ends_its_process(scenario: Scenario, *, blocks_event_loop: bool) -> None:
-    enqueue_stubborn(scenario, blocks_event_loop=blocks_event_loop, timeout_s=1)
+    enqueue_stubborn(scenario, blocks_event_loop=blocks_event_loop, timeout_s=scenario.short_ms / 1000)
     worker = scenario.worker(exit_when_stuck_ms=500)
 
     assert worker.wait_for_exit() != 0
 
-    path = f"/v1/workers/{worker_name(scenario)}"
+    path = f"/v1/workers/{scenario.worker_name()}"
     assert scenario.proxy.requests(lambda request: request.method == "DELETE" and request.path == path)

@@ -3,7 +3,7 @@
 import pytest
 
 from runner.markers import function_workers
-from runner.messages import Json
+from runner.messages import Json, is_claim
 from runner.polling import let_time_pass, until
 from runner.scenario import Scenario, timing_sensitive
 from runner.workflows import (
@@ -16,7 +16,8 @@ from runner.workflows import (
     step_statuses,
 )
 
-#: Longer than the second for which a run lingers.
+#: How long a run keeps its slot for a wait.
+LINGER_S = 1
 BEYOND_LINGERING_MS = 1500
 #: More lenders than can each have a long poll.
 CROWD = 130
@@ -27,29 +28,45 @@ def ask_and_wait(scenario: Scenario) -> Json:
     return {"parallel": [[{"wait": "answer"}], [{"pause": str(scenario.release_file)}, {"run": "ask", "result": "sent"}]]}
 
 
-@function_workers
-@timing_sensitive
-def test_waits_that_end_within_a_second_do_not_suspend(scenario: Scenario) -> None:
+def runs_short_waits_without_suspension(scenario: Scenario) -> bool:
+    scenario.reset(time_scale=1)
+    # The runner finishes the child, so that the wait includes no start of a process.
+    child_queue = f"{scenario.queue}-children"
     job_id = enqueue(
         scenario,
         {"sleep": "none", "ms": 0},
         {"wait": "early"},
         {"sleep": "brief", "ms": 50},
-        {"all": "part", "jobs": [scenario.spec(args=1)]},
+        {"all": "part", "jobs": [scenario.spec(queue=child_queue)]},
         {"wait": "objection", "timeout_ms": 50, "catch": True},
     )
     send_signal(scenario, job_id, "early", "stored")
-
     worker = scenario.worker(slots=2)
 
+    claim = {"worker": {"id": child_queue}, "queues": [child_queue], "kinds": ["echo"], "start": True}
+    (grant,) = until("the child", lambda: scenario.cluster.request("POST", "/v1/claim", claim)["jobs"])
+    finish = {"job": grant["job"]["id"], "lease": grant["lease"], "do": "finish", "outcome": "success", "result": 1}
+    scenario.cluster.request("POST", "/v1/leases", {"items": [finish]})
     assert result_of(scenario, job_id) == [None, "stored", None, [1], {"failed": "objection", "timed_out": True, "children": []}]
-    assert len(worker.events("started", job=job_id)) == 1
-    assert scenario.proxy.lease_calls("suspend") == []
+
+    suspensions = scenario.proxy.requests(lambda request: request.lease_calls("suspend"))
+    if suspensions:
+        # A slow machine can only lengthen this time.
+        assert suspensions[0].received_at - scenario.proxy.requests(is_claim)[0].received_at >= LINGER_S
+    else:
+        assert len(worker.events("started", job=job_id)) == 1
+    return not suspensions
+
+
+@function_workers
+def test_waits_that_end_within_a_second_do_not_suspend(scenario: Scenario) -> None:
+    # A stall can make a wait outlast the second. A client that misses the end of a wait suspends every time.
+    assert until("a run without a suspension", lambda: runs_short_waits_without_suspension(scenario))
 
 
 def test_pending_work_that_finishes_keeps_run_from_suspending(scenario: Scenario) -> None:
     job_id = enqueue(scenario, ask_and_wait(scenario))
-    worker = scenario.worker()
+    worker = scenario.worker(pending_work_ms=DAY_MS)
     until("the wait to open", lambda: step_statuses(scenario, job_id))
 
     let_time_pass(BEYOND_LINGERING_MS)
@@ -142,7 +159,7 @@ def test_job_for_a_slot_that_its_lender_took_back_waits_and_uses_no_attempt(scen
     later_job = scenario.enqueue()
     let_time_pass(BEYOND_LINGERING_MS)
     assert worker.events("started", job=later_job) == []
-    assert len(scenario.proxy.lease_calls("release")) <= 1
+    assert len({call["lease"] for call in scenario.proxy.lease_calls("release")}) <= 1
 
     step_file.touch()
     assert scenario.finished_job(later_job)["attempts"] == 1

@@ -9,7 +9,7 @@ from runner.driver import Driver
 from runner.markers import function_workers
 from runner.messages import Json, is_stops_poll
 from runner.polling import until
-from runner.scenario import Scenario, timing_sensitive
+from runner.scenario import Scenario
 from runner.workflows import (
     DAY_MS,
     deploy,
@@ -207,13 +207,11 @@ def test_cancellation_after_deploy_undoes_or_diverges_until_rollback(scenario: S
         assert undone(worker, job_id) == ["charge", "reserve"]
 
 
-@timing_sensitive
 def test_step_that_crashed_its_worker_at_once_is_undone(scenario: Scenario) -> None:
-    successor = scenario.driver()
-    job_id = enqueue(scenario, RESERVE, CHARGE | {"fail": "exit"}, lease_ms=scenario.short_ms, lost_limit=0)
-    lose_worker_during(scenario, job_id, "charge")
+    job_id = enqueue(scenario, RESERVE, CHARGE | {"fail": "exit"}, lost_limit=0)
+    lose_worker_during(scenario, "charge")
 
-    scenario.worker(driver=successor)
+    successor = scenario.worker()
     assert scenario.finished_job(job_id)["status"] == "buried"
     assert step_names(successor, job_id) == []
     assert undone(successor, job_id) == ["charge", "reserve"]

@@ -4,7 +4,8 @@ import pytest
 
 from runner.markers import function_workers
 from runner.messages import Json
-from runner.scenario import Scenario
+from runner.polling import let_time_pass
+from runner.scenario import Scenario, timing_sensitive
 from runner.workflows import DAY_MS, enqueue, held_step, result_of, send_signal, step_statuses, wait_until_suspended_at
 
 
@@ -51,6 +52,7 @@ def test_second_open_wait_for_signal_is_refused_and_undoes_nothing(scenario: Sce
 
 
 @pytest.mark.only("python", "python-process", "typescript", "go")
+@timing_sensitive
 def test_return_during_step_lets_its_branch_finish_or_is_refused(scenario: Scenario) -> None:
     gate = scenario.release_file.with_suffix(".return")
     branch = [held_step(scenario, "mail"), {"run": "archive"}]
@@ -60,6 +62,8 @@ def test_return_during_step_lets_its_branch_finish_or_is_refused(scenario: Scena
 
     gate.touch()
     worker.wait_for_event("noted", label="returning")
+    # Nothing on the wire shows when the handler has returned.
+    let_time_pass(scenario.short_ms / 4)
     scenario.release()
     if scenario.finished_job(job_id)["status"] == "success":
         assert step_statuses(scenario, job_id) == {"mail": "success", "archive": "success"}

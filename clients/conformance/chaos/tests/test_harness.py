@@ -84,7 +84,7 @@ def test_monitor_reports_small_node_whose_store_does_not_explain_its_growth(repo
     assert len(monitor.leaks()) == leaks
 
 
-@pytest.mark.parametrize(("stall_s", "retries"), [(0.1, 0), (0.5, 1), (100, 3)])
+@pytest.mark.parametrize(("stall_s", "retries"), [(0.05, 0), (0.1, 1), (100, 3)])
 def test_failed_scenario_is_retried_only_after_stall(monkeypatch, stall_s, retries):
     meter = nullcontext()
     meter.longest_s = stall_s
