@@ -18,7 +18,7 @@ import raftq
 from raftq.worker.stop_state import StopCause
 
 FUNCTIONS = """
-import ctypes, pathlib, time
+import ctypes, pathlib, signal, threading, time
 import raftq
 
 client = raftq.Client()
@@ -48,6 +48,35 @@ def swallow_and_continue():
     swallow()
     raftq.current_task().continue_as({"kind": "next"})
 
+@client.task(kind="misses-sigterm")
+def misses_sigterm():
+    # Like a signal that arrives just before the sleep, this one is noted but interrupts no system call.
+    threading.Timer(0.2, lambda: signal.pthread_kill(threading.get_ident(), signal.SIGTERM)).start()
+    swallow()
+
+@client.task(kind="misses-interrupt")
+def misses_interrupt(is_first_signal):
+    def drop_next():
+        signal.signal(signal.SIGTERM, lambda *_: signal.signal(signal.SIGTERM, handle))
+
+    handle = signal.signal(signal.SIGTERM, lambda *args: (drop_next(), handle(*args)))
+    if is_first_signal:
+        drop_next()
+    swallow()
+
+@client.task(kind="finalizes")
+def finalizes():
+    class Connection:
+        def __del__(self):
+            task = raftq.current_task()
+            task.progress("began")
+            while task.stop.cause is None:
+                time.sleep(0.01)
+            time.sleep(0.2)
+
+    Connection()
+    swallow()
+
 @client.task(kind="broken")
 def broken():
     raise ValueError
@@ -67,8 +96,8 @@ def hang():
 
 @client.task(kind="native")
 def native():
-    raftq.current_task().progress("began")
     try:
+        raftq.current_task().progress("began")
         ctypes.PyDLL(None).system(b"sleep 2")  # Holds the GIL for longer than a function has to acknowledge an interrupt.
         time.sleep(600)
     finally:
@@ -253,6 +282,24 @@ def test_return_after_interrupt_of_shutdown_requeues_job(
     worker.wait(60)
     assert job.refresh().status == "queued"
     assert "partial" not in str(client.request("GET", f"/v1/jobs/{job.id}/steps"))
+
+
+@pytest.mark.parametrize(
+    ("kind", "mode"),
+    [("misses-sigterm", "main"), ("misses-interrupt", "main"), ("misses-interrupt", "process"), ("finalizes", "main")],
+)
+def test_signal_that_fails_to_interrupt_function_is_repeated(
+    client: raftq.Client, queue: str, start_worker: Run, kind: str, mode: str
+) -> None:
+    job = client.submit(queue=queue, kind=kind, args=mode == "process", grace_s=600)
+    worker = start_worker(*(["--threads"] if mode == "main" else []))
+
+    if kind != "misses-sigterm":
+        until(job, progress="began")
+        worker.terminate()
+
+    assert worker.wait(60) == 0
+    assert job.refresh().status == "queued"
 
 
 @MODES

@@ -1,8 +1,8 @@
 """Long waits during which the main thread still handles signals.
 
 Python runs signal handlers only in the main thread, but the kernel can deliver a signal to any thread, such as one that is
-starting a process. Nothing then wakes the main thread, so it must wake periodically. `signal.set_wakeup_fd` would avoid that,
-but a process has only one such descriptor, and the application's event loop may need it.
+starting a process. Nothing then wakes the main thread, so it must wake periodically. `_signal_relay` covers only SIGTERM, and
+only while the application leaves it the process's one wakeup descriptor.
 """
 
 from __future__ import annotations

@@ -8,9 +8,11 @@ import signal
 import threading
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
+from types import FrameType
 from typing import Any
 
 from ._queues import get_within
+from ._signal_relay import REPEAT_INTERVAL_S, SignalRelay
 
 # No signal has this number.
 _EXPIRED = 0
@@ -46,6 +48,7 @@ class StopSignals:
         self._disarmed = False
         self._before: Any = None
         self._thread: threading.Thread | None = None
+        self._relay = SignalRelay()
 
     def install(self) -> None:
         if threading.current_thread() is not threading.main_thread():
@@ -53,6 +56,7 @@ class StopSignals:
         self._thread = threading.Thread(target=self._watch, name="raftq signals", daemon=True)
         self._thread.start()
         self._before = signal.signal(signal.SIGTERM, self._handle)
+        self._relay.start()
         on_fork(self._forget)
 
     def disarm(self) -> None:
@@ -67,16 +71,19 @@ class StopSignals:
         if self._thread is not None:
             self._thread = None
             fork_callbacks.remove(self._forget)
+            self._relay.close()
             signal.signal(signal.SIGTERM, self._before)
 
     def _forget(self) -> None:
+        self._relay.detach()
         signal.signal(signal.SIGTERM, self._before)
 
-    def _handle(self, number: int, _: object) -> None:
-        if self._interrupts and not self._disarmed:
+    def _handle(self, number: int, frame: FrameType | None) -> None:
+        if not self._interrupts or self._disarmed:
+            self._inbox.put(number)
+        elif not is_in_finalizer(frame):
             self._interrupts = False
             raise Stopped(0)
-        self._inbox.put(number)
 
     def _watch(self) -> None:
         if self._inbox.get() is None:
@@ -94,7 +101,10 @@ class StopSignals:
             return
 
         self._interrupts = True
-        signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+        # A signal that arrives just before a system call doesn't interrupt that call.
+        while self._interrupts and not self._disarmed:
+            signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)
+            self._receive(REPEAT_INTERVAL_S)
 
     def _receive(self, timeout: float) -> int | None:
         """Returns the next signal's number, `None` after `disarm`, or `_EXPIRED`."""
@@ -102,6 +112,15 @@ class StopSignals:
             return get_within(self._inbox, timeout)
         except Empty:
             return _EXPIRED
+
+
+def is_in_finalizer(frame: FrameType | None) -> bool:
+    """Returns whether Python would discard an exception that is raised in this frame."""
+    while frame is not None:
+        if frame.f_code.co_name == "__del__" or frame.f_globals.get("__name__") in ("weakref", "_weakrefset"):
+            return True
+        frame = frame.f_back
+    return False
 
 
 #: Callbacks that detach a newly forked process from the worker.

@@ -266,6 +266,8 @@ class Execution:
             self.child.tell(messages.Interrupt(self.task.lease, self._reason))
         elif self._reason != old_reason:
             self.child.tell(messages.RequestStop(self.task.lease, self._reason))
+        elif self._interrupted_at < math.inf and not (self._is_interrupted or self.task.stop.is_in_hooks):
+            self.child.wake()  # A signal that arrives just before a system call doesn't interrupt that call.
         self.check_at = self._next_check(current)
 
     def _next_check(self, current: float) -> float:

@@ -110,6 +110,11 @@ class ChildProcess:
         """Sends a message about the running task, and signals the child to read the message."""
         with suppress(OSError):
             self.send(message)
+            self.wake()
+
+    def wake(self) -> None:
+        """Signals the child to read its messages."""
+        with suppress(OSError):
             os.kill(self.id, signal.SIGTERM)
 
     def send_result(self, lease: int, result: dict[str, Any]) -> None:
