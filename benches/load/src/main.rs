@@ -11,7 +11,8 @@ use std::{num::NonZeroU16, time::Duration};
 
 use anyhow::{Context, Result, bail};
 
-const USAGE: &str = "usage: raftq-load raftq|rabbitmq submit|complete HOST:PORT CONCURRENCY WARM_UP_SECONDS SECONDS";
+const USAGE: &str =
+    "usage: raftq-load raftq|rabbitmq submit|complete|workers HOST:PORT CONCURRENCY WARM_UP_SECONDS SECONDS";
 const PAYLOAD_BYTES: usize = 200;
 /// The time allowed for connecting and cleaning up, in addition to the duration of the load.
 const OVERHEAD_MAX: Duration = Duration::from_secs(60);
@@ -24,6 +25,8 @@ enum Workload {
     /// Stores a job in the same way, and then waits until a consumer has handled a job, which may be from another loop.
     /// The loop does not wait for the cluster to record the outcome, because AMQP does not confirm an acknowledgment.
     Complete,
+    /// Like `Complete`, but each loop has its own connection, and handles a job itself.
+    Workers,
 }
 
 struct LoadConfig {
@@ -66,7 +69,8 @@ fn parse_workload(text: &str) -> Result<Workload> {
     match text {
         "submit" => Ok(Workload::Submit),
         "complete" => Ok(Workload::Complete),
-        _ => bail!("invalid workload '{text}': expected submit or complete"),
+        "workers" => Ok(Workload::Workers),
+        _ => bail!("invalid workload '{text}': expected submit, complete or workers"),
     }
 }
 

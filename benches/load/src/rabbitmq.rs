@@ -2,13 +2,14 @@
 //!
 //! The clients are structured like raftq's, and as RabbitMQ's manual recommends. All loops share one channel, on which
 //! many confirms are outstanding. One consumer on a separate connection has a prefetch count of one per loop.
+//! Only independent workers have a connection each.
 
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::StreamExt;
 use lapin::{
-    BasicProperties, Channel, Connection, ConnectionProperties,
+    BasicProperties, Channel, Connection, ConnectionProperties, Consumer,
     options::{
         BasicAckOptions, BasicConsumeOptions, BasicPublishOptions, BasicQosOptions, ConfirmSelectOptions,
         QueueDeclareOptions, QueueDeleteOptions,
@@ -55,6 +56,32 @@ impl Operation for Publisher {
     }
 }
 
+/// A loop with its own connection, which publishes a message and then handles one.
+struct IndependentWorker {
+    publisher: Publisher,
+    consumer: Consumer,
+    _connection: Connection,
+}
+
+impl IndependentWorker {
+    async fn connect(address: &str) -> Result<Self> {
+        let connection = connect(address).await?;
+        let channel = connection.create_channel().await?;
+        channel.confirm_select(ConfirmSelectOptions::default()).await?;
+        let consumer = subscribe(&channel, 1).await?;
+        Ok(Self { publisher: Publisher { channel, handled_messages: None }, consumer, _connection: connection })
+    }
+}
+
+impl Operation for IndependentWorker {
+    async fn perform(&mut self) -> Result<()> {
+        self.publisher.perform().await?;
+        let delivery = self.consumer.next().await.context("cannot consume messages: the consumer was canceled")??;
+        delivery.ack(BasicAckOptions::default()).await?;
+        Ok(())
+    }
+}
+
 /// Creates a queue, measures it and deletes it.
 pub async fn measure(config: &LoadConfig) -> Result<Summary> {
     let connection = connect(&config.address).await?;
@@ -62,18 +89,11 @@ pub async fn measure(config: &LoadConfig) -> Result<Summary> {
     declare_queue(&channel).await?;
     channel.confirm_select(ConfirmSelectOptions::default()).await?;
 
-    let handled_messages = (config.workload == Workload::Complete).then(|| Arc::new(Semaphore::new(0)));
-    let publisher = Publisher { channel: channel.clone(), handled_messages: handled_messages.clone() };
-    let load = closed_loop::run(config, vec![publisher; config.concurrency.into()]);
-    let summary = match handled_messages {
-        None => load.await?,
-        Some(handled_messages) => tokio::select! {
-            summary = load => summary?,
-            ended = tokio::spawn(consume(config.address.clone(), config.concurrency, handled_messages)) => {
-                ended?.context("cannot consume messages")?;
-                bail!("cannot consume messages: the consumer was canceled");
-            }
-        },
+    let publisher = Publisher { channel: channel.clone(), handled_messages: None };
+    let summary = match config.workload {
+        Workload::Submit => closed_loop::run(config, vec![publisher; config.concurrency.into()]).await?,
+        Workload::Complete => measure_with_consumer(config, publisher).await?,
+        Workload::Workers => measure_independent_workers(config).await?,
     };
 
     channel.queue_delete(QUEUE.into(), QueueDeleteOptions::default()).await.context("cannot delete the queue")?;
@@ -81,13 +101,37 @@ pub async fn measure(config: &LoadConfig) -> Result<Summary> {
     Ok(summary)
 }
 
+async fn measure_with_consumer(config: &LoadConfig, mut publisher: Publisher) -> Result<Summary> {
+    let handled_messages = Arc::new(Semaphore::new(0));
+    publisher.handled_messages = Some(Arc::clone(&handled_messages));
+    tokio::select! {
+        summary = closed_loop::run(config, vec![publisher; config.concurrency.into()]) => summary,
+        ended = tokio::spawn(consume(config.address.clone(), config.concurrency, handled_messages)) => {
+            ended?.context("cannot consume messages")?;
+            bail!("cannot consume messages: the consumer was canceled");
+        }
+    }
+}
+
+async fn measure_independent_workers(config: &LoadConfig) -> Result<Summary> {
+    let mut workers = Vec::new();
+    for _ in 0..config.concurrency {
+        workers.push(IndependentWorker::connect(&config.address).await?);
+    }
+    closed_loop::run(config, workers).await
+}
+
+async fn subscribe(channel: &Channel, prefetch_count: u16) -> Result<Consumer> {
+    channel.basic_qos(prefetch_count, BasicQosOptions::default()).await?;
+    let options = BasicConsumeOptions::default();
+    Ok(channel.basic_consume(QUEUE.into(), "".into(), options, FieldTable::default()).await?)
+}
+
 /// Acknowledges the messages that have arrived together with one call, as a raftq worker batches its results.
 async fn consume(address: String, prefetch_count: u16, handled_messages: Arc<Semaphore>) -> Result<()> {
     let connection = connect(&address).await?;
     let channel = connection.create_channel().await?;
-    channel.basic_qos(prefetch_count, BasicQosOptions::default()).await?;
-    let options = BasicConsumeOptions::default();
-    let consumer = channel.basic_consume(QUEUE.into(), "".into(), options, FieldTable::default()).await?;
+    let consumer = subscribe(&channel, prefetch_count).await?;
     let mut batches = consumer.ready_chunks(prefetch_count.into());
     while let Some(mut deliveries) = batches.next().await {
         handled_messages.add_permits(deliveries.len());

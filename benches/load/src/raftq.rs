@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use raftq_client::{Client, Kind, Worker, api::endpoints::ShowStats};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Semaphore, oneshot};
@@ -47,6 +47,7 @@ pub async fn measure(config: &LoadConfig) -> Result<Summary> {
     match config.workload {
         Workload::Submit => closed_loop::run(config, vec![submitter; config.concurrency.into()]).await,
         Workload::Complete => measure_with_worker(config, submitter).await,
+        Workload::Workers => bail!("cannot run independent workers with a shared client: use `raftq bench life`"),
     }
 }
 
