@@ -80,8 +80,14 @@ def verdict(note, tmp_path):
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_call(item):
-    yield
+    try:
+        yield
+    finally:
+        # A failed assertion must not hide the violations, which may be its cause.
+        fail_on_violations(item)
 
+
+def fail_on_violations(item):
     violations = item.funcargs.get("verdict", Verdict()).violations
     if violations:
         heading = f"violations with --seed {item.config.getoption('--seed')}, all kept in {item.funcargs['tmp_path']}:"
