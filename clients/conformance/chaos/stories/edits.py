@@ -17,6 +17,8 @@ from .effects import check_no_repeats, check_undos
 #: Which code the workers have.
 ROLLOUTS = ("old", "mixed", "new")
 EDITS = ("insert", "remove", "replace", "swap", "return")
+#: One of two versions must work, but a lost attempt still shows the divergence of the attempt before it.
+REPAIRS_MAX = 6
 
 
 class Handler:
@@ -133,16 +135,22 @@ def edited_workflow(story: Story) -> None:
 def _repair(story: Story, job: int, handler: Handler) -> str:
     """Switches between the versions until one can replay the job. If all edits are marked, the new one must."""
     rollouts = itertools.cycle(["new"] if handler.is_marked else story.random.sample(["old", "new"], 2))
-    handler.roll_out(next(rollouts))
-    attempts = story.job(job)["attempts"]
+    for rollout in itertools.islice(rollouts, REPAIRS_MAX):
+        handler.roll_out(rollout)
+        if status := _end_or_divergence(story, job):
+            return status
+        story.deployment.coverage.reach(Situation.DIVERGENCE)
+    raise AssertionError(f"job {job} still diverges after {REPAIRS_MAX} rollouts")
 
-    for _ in story.polls(f"job {job} to end"):
+
+def _end_or_divergence(story: Story, job: int) -> str | None:
+    """Returns the job's final status, or nothing once a later attempt has diverged. One backoff can take a minute."""
+    attempts = story.job(job)["attempts"]
+    for _ in story.polls(f"job {job} to end or diverge"):
         view = story.job(job)
         if view["status"] in FINAL_STATUSES:
-            break
+            return str(view["status"])
         has_tried = view["status"] == "delayed" and view["attempts"] > attempts
         if has_tried and story.api.get(f"/v1/jobs/{job}/steps/summary").get("diverged"):
-            story.deployment.coverage.reach(Situation.DIVERGENCE)
-            handler.roll_out(next(rollouts))
-            attempts = view["attempts"]
-    return str(view["status"])
+            break
+    return None
