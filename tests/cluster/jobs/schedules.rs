@@ -163,6 +163,27 @@ fn run_that_is_due_during_a_drain_counts_as_missed() {
 }
 
 #[test]
+fn change_overdue_schedule_records_the_runs_that_it_discards() {
+    let cluster = cluster_with_test_clock();
+    let session = Session::new(&cluster, "q");
+    let every = |ms: u64| json!({"every_ms": ms, "spec": session.task(1)});
+    let names = ["paused", "retimed", "unchanged"];
+    for name in names {
+        session.put(&format!("/v1/schedules/{name}"), &every(HOUR_MS)).ok();
+    }
+    session.put("/v1/drain", &json!({"drained": true})).ok();
+    session.post("/v1/test/clock", &json!({ "advance_ms": HOUR_MS * 5 / 2 })).ok();
+
+    session.post("/v1/schedules/paused/pause", &json!({})).ok();
+    session.put("/v1/schedules/retimed", &every(2 * HOUR_MS)).ok();
+    session.put("/v1/schedules/unchanged", &every(HOUR_MS)).ok();
+
+    let missed =
+        |name: &str| session.get(&format!("/v1/schedules/{name}")).ok()["skipped_runs"].as_array().map(Vec::len);
+    assert_eq!(names.map(missed), [Some(2), Some(2), None]);
+}
+
+#[test]
 fn runs_missed_in_an_outage_are_shown_and_notified_once_until_backfilled() {
     let cluster = cluster_with_test_clock();
     let session = Session::new(&cluster, "q");

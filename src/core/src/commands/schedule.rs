@@ -278,8 +278,9 @@ fn advance(context: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refus
     if schedule.paused || (schedule.version, schedule.next) != (to.version, to.from) {
         return Ok(());
     }
-    // The leader proposes no slot during a drain, but the drain may have overtaken this one.
-    if to.slot.is_some() && context.state.drain.drained && context.state.rules().drains_postpone_runs {
+    // The leader proposes no run during a drain, but the drain may have overtaken this one.
+    let would_run = to.slot.as_ref().is_some_and(|slot| !slot.missed);
+    if would_run && context.state.drain.drained && context.state.rules().drains_postpone_runs {
         return Ok(());
     }
 

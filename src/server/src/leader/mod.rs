@@ -30,7 +30,7 @@ mod initial_settings;
 mod node;
 pub mod pool;
 mod register;
-mod schedule;
+pub mod schedule;
 mod term;
 pub mod test_clock;
 #[cfg(test)]

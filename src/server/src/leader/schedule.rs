@@ -22,7 +22,7 @@ use raftq_types::{
 };
 use tokio::{
     sync::watch,
-    time::{MissedTickBehavior, interval},
+    time::{MissedTickBehavior, interval, sleep},
 };
 
 use super::{
@@ -40,6 +40,8 @@ const CHUNK: usize = 256;
 const LATE_MS_MAX: u64 = 60_000;
 /// Counting stops at this many missed slots, because each takes a search of the calendar.
 const MISSED_COUNTED_MAX: usize = 1_000;
+/// How long a change to an overdue schedule waits for a new leader to compare its clock with the other members' clocks.
+const CLOCK_COMPARISON_WAIT: Duration = Duration::from_secs(1);
 /// If the wall clock moves by more than this relative to the monotonic clock, the clock was set. NTP adjusts a clock in
 /// smaller steps.
 const CLOCK_JUMP_MS: u128 = 1_000;
@@ -81,6 +83,32 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
 pub(super) fn to_advance(state: &State, now: WallMs, limit: usize) -> Vec<(Arc<str>, Schedule)> {
     let due_by = if state.drain().drained { WallMs(0) } else { now };
     state.schedules().due_for_advance(due_by, limit)
+}
+
+/// Returns a schedule that has a due slot without an outcome, if the cluster records missed slots.
+pub fn find_overdue<Q: QueueHandle>(queue: &Q, clock: &Clock, name: &str) -> Option<Schedule> {
+    let now = WallMs(clock.wall_ms());
+    let is_overdue = |schedule: &&Schedule| matches!(schedule.next, NextSlot::Slot(slot) if slot <= now);
+    queue.with_state(|state, _| {
+        state
+            .schedules()
+            .all()
+            .get(name)
+            .filter(is_overdue)
+            .filter(|_| state.rules().schedules_account_for_slots)
+            .cloned()
+    })
+}
+
+/// Gives the due slots their outcomes now, because a pause or a new timing is about to discard them. During a drain, they
+/// are all missed. With a wrong clock, nothing is known to be due.
+pub async fn settle<Q: QueueHandle>(queue: &Q, clock: &Clock, name: &Arc<str>) {
+    if queue.is_wall_clock_skewed() {
+        sleep(CLOCK_COMPARISON_WAIT).await;
+    }
+    let Some(schedule) = find_overdue(queue, clock, name).filter(|_| !queue.is_wall_clock_skewed()) else { return };
+    let can_run = queue.with_state(|state, _| !state.drain().drained);
+    propose(queue, step(name, &schedule, WallMs(clock.wall_ms()), can_run)).await;
 }
 
 /// Recomputes upcoming slots after a leader change or a jump of the wall clock. The previous leader might have computed
@@ -131,6 +159,11 @@ async fn propose<Q: QueueHandle>(queue: &Q, step: ScheduleAdvance) {
 
 /// The next step of a schedule.
 fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs) -> ScheduleAdvance {
+    step(name, schedule, now, true)
+}
+
+/// Without `can_run`, the latest due slot is missed too.
+fn step(name: &Arc<str>, schedule: &Schedule, now: WallMs, can_run: bool) -> ScheduleAdvance {
     let unchanged = ScheduleAdvance {
         name: name.clone(),
         version: schedule.version,
@@ -152,7 +185,8 @@ fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs) -> ScheduleAdvan
     let Some(at) = latest_due_slot(schedule, &calendar, first, now) else { return ScheduleAdvance { to, ..unchanged } };
 
     let late = now.0.saturating_sub(at.0) > LATE_MS_MAX;
-    let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: late && schedule.missed == Missed::Skip };
+    let is_missed = !can_run || (late && schedule.missed == Missed::Skip);
+    let slot = DueSlot { at, text: calendar.format_slot(at).into(), missed: is_missed };
     let missed = missed_slots(schedule, &calendar, first, &slot).map(Box::new);
     ScheduleAdvance { to, slot: Some(slot), missed, ..unchanged }
 }

@@ -11,7 +11,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::schedules::{check_definition, with_environment};
+use super::schedules::{check_definition, settle, with_environment};
 use crate::http::{
     error::ApiError,
     request::{
@@ -42,6 +42,12 @@ pub async fn deploy(
     let (names, definitions): (Vec<_>, Vec<_>) = checked.into_iter().unzip();
     let definitions = try_join_all(definitions.into_iter().map(|checked| with_environment(&call, checked))).await?;
     deploy.schedules = names.into_iter().zip(definitions).collect();
+
+    if !dry_run {
+        for (name, new) in &deploy.schedules {
+            settle(&call, name, Some(&new.timing), new.paused == Some(true)).await?;
+        }
+    }
 
     let deploy = Box::new(deploy);
     let command = if queues.is_empty() { Command::Deploy(deploy) } else { Command::DeployWithQueues(deploy, queues) };

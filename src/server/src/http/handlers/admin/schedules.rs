@@ -27,6 +27,7 @@ use crate::{
             run_blocking,
         },
     },
+    leader,
     views::{
         cluster::clock_skew,
         queues::{
@@ -91,6 +92,9 @@ pub async fn put(
     let unless_deployed = request.unless_deployed;
     let definition = Box::new(with_environment(&call, check_definition(&name, request)?).await?);
 
+    if !if_absent {
+        settle(&call, &name, Some(&definition.timing), definition.paused == Some(true)).await?;
+    }
     let change = if unless_deployed {
         ScheduleChange::PutUnlessDeployed { name: name.as_str().into(), definition, if_absent }
     } else {
@@ -112,6 +116,7 @@ pub async fn edit(
         let found = find_visible(&call, &view, &name)?;
         edit.spec = Some(run_blocking(move || Ok(found.patched_spec(&patch)?)).await?);
     }
+    settle(&call, &name, edit.timing.as_ref(), false).await?;
     propose_change(&call, ScheduleChange::Edit { name: name.as_str().into(), edit: Box::new(edit) }, &name).await
 }
 
@@ -156,7 +161,29 @@ pub async fn resume(NamePath(name): NamePath, call: ApiRequest) -> JsonResult<Sc
 
 async fn set_paused(name: &str, call: ApiRequest, paused: bool) -> JsonResult<ScheduleView> {
     let Nothing {} = call.decode_or_empty().await?;
+    settle(&call, name, None, paused).await?;
     propose_change(&call, ScheduleChange::Pause { name: name.into(), paused }, name).await
+}
+
+/// Call this before a change. A pause or another timing discards the slots that are due, so they get their outcomes first.
+pub(super) async fn settle(
+    call: &ApiRequest,
+    name: &str,
+    timing: Option<&Timing>,
+    pauses: bool,
+) -> Result<(), ApiError> {
+    let node = &call.http.node;
+    let overdue = leader::schedule::find_overdue(node, node.clock(), name);
+    if !overdue.is_some_and(|old| pauses || timing.is_some_and(|new| *new != old.timing)) {
+        return Ok(());
+    }
+
+    call.leader_only().await?;
+    let view = call.command_view(Consistency::Linearizable, 0, call.context.deadline).await?;
+    if find_visible(call, &view, name).is_ok() {
+        leader::schedule::settle(node, node.clock(), &name.into()).await;
+    }
+    Ok(())
 }
 
 async fn propose_change(call: &ApiRequest, change: ScheduleChange, name: &str) -> JsonResult<ScheduleView> {
