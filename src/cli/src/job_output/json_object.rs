@@ -1,4 +1,4 @@
-//! Prints each job's output as one JSON object.
+//! Prints a job's output as one JSON object.
 
 use bytes::Bytes;
 use raftq_api::{JobId, Written, endpoints::ShowOutput};
@@ -6,29 +6,12 @@ use raftq_api::{JobId, Written, endpoints::ShowOutput};
 use super::gaps;
 use crate::{
     context::CliContext,
-    error::{CliError, CliResult, ExitKind},
+    error::CliError,
     requests::output_reader::{AttemptRef, ByteRange, OutputStream, StreamChunk, StreamName},
 };
 
-/// Fails if a stream has a gap.
-pub async fn print_all(context: &CliContext, ids: &[u64]) -> CliResult {
-    let mut is_missing = false;
-    for &id in ids {
-        match print_output(context, id).await {
-            Ok(is_whole) => is_missing |= !is_whole,
-            Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
-                context.output.report_rejection("job", id, &failure.body());
-                is_missing = true;
-            }
-            Err(failure) => return Err(failure),
-        }
-        context.output.check_stdout_open()?;
-    }
-    Ok(ExitKind::ok_if(!is_missing))
-}
-
 /// Prints the output of the running attempt so far, or of the last attempt. Returns false if a stream has a gap.
-async fn print_output(context: &CliContext, id: u64) -> Result<bool, CliError> {
+pub async fn print(context: &CliContext, id: u64) -> Result<bool, CliError> {
     let output = context.request(ShowOutput(JobId(id))).send_decoded().await?;
     let attempt_ref = AttemptRef {
         op: Some(output.op.into()),

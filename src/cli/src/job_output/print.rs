@@ -46,22 +46,25 @@ pub async fn print_selection(
 ) -> CliResult {
     let ids = resolve_selector::resolve_for_printing(context, jobs, purpose).await?;
 
-    if context.output.is_json() && selection.is_everything() && head.is_none() && !ids.is_empty() {
-        return json_object::print_all(context, &ids).await;
-    }
-
-    let has_headers = context.output.is_terminal() && (ids.len() > 1 || jobs.is_by_property());
+    let as_objects = context.output.is_json() && selection.is_everything() && head.is_none();
+    let has_headers = context.output.is_terminal() && !as_objects && (ids.len() > 1 || jobs.is_by_property());
     let mut is_missing = false;
     // A sliding window would leave requests in flight while printing, and they would time out if a pager blocks stdout.
     for batch in ids.chunks(READ_AHEAD_JOBS) {
-        let responses = join_all(batch.iter().map(|&id| ReadAhead::fetch(context, id, selection))).await;
+        let streamed = if as_objects { &[] } else { batch };
+        let mut responses =
+            join_all(streamed.iter().map(|&id| ReadAhead::fetch(context, id, selection))).await.into_iter();
         let qualifiers = if has_headers { read_qualifiers(context, batch).await } else { HashMap::new() };
 
-        for (&id, ahead) in batch.iter().zip(responses) {
+        for &id in batch {
             if has_headers {
                 context.output.line(&format!("==> job {id}{} <==", qualifiers.get(&id).map_or("", String::as_str)))?;
             }
-            match print(context, id, selection, head, ahead).await {
+            let printed = match responses.next() {
+                Some(ahead) => print(context, id, selection, head, ahead).await,
+                None => json_object::print(context, id).await,
+            };
+            match printed {
                 Ok(is_whole) => is_missing |= !is_whole,
                 Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
                     context.output.report_rejection("job", id, &failure.body());
