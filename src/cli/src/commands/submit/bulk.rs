@@ -7,7 +7,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
+use raftq_api::{ErrorBody, Spec, SubmitAnswer, SubmitResult, endpoints::SubmitJobs, job_key};
 use raftq_client::ClientError;
 use raftq_types::error_code::ErrorCode;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use super::{
     files::FilePlan,
     ignored_settings::IgnoredSettings,
     job_reader::{InputJob, JobList, JobReader, ParsedJob},
-    keyed::{KeyArgs, KeyedList, KeyedPlan, Labels, Purpose},
+    keyed::{KeyArgs, KeyedList, KeyedPlan, Purpose},
     list_plan::ListPlan,
     spec_stream::SyntaxError,
 };
@@ -119,9 +119,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let mut batches = BatchReader::open(&options)?;
     if let Some(plan) = &mut prepared.keyed {
         Box::pin(plan.begin(context)).await?;
-        batches.keys = options.jobs.sent_positions(plan.rows.len()).map(|position| plan.key_of(position)).collect();
-        batches.files = options.jobs.sent_positions(plan.rows.len()).filter_map(|at| plan.files().record(at)).collect();
-        batches.labels = plan.labels.select(options.jobs.sent_positions(plan.rows.len()));
+        batches.positions = options.jobs.sent_positions(plan.rows.len()).collect();
         batches.request_starts = plan.request_starts();
     } else if options.conflict.once {
         batches.plan = Some(ListPlan::new(Some(&options.jobs), Purpose::Submission));
@@ -131,7 +129,9 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
     let mut tally = SubmitProgress::default();
     let mut started = BTreeSet::new();
 
-    while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
+    while let Some(batch) =
+        batches.next(prepared.keyed.as_ref()).map_err(|failure| tally.add_progress(failure, None))?
+    {
         if options.new_batch {
             let starting = start_new_batches(context, &batches.groups, &mut started);
             starting.await.map_err(|failure| tally.add_progress(failure, None))?;
@@ -146,7 +146,7 @@ pub async fn run(context: &CliContext, mut options: BulkOptions) -> CliResult {
             pruning.await.map_err(|failure| tally.add_progress(failure, None))?;
         }
 
-        let mut answer = submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, next))?;
+        let mut answer = send(context, &batch.fields).await.map_err(|failure| tally.add_progress(failure, next))?;
         tally.ignored_settings.add_warnings(&answer);
         batches.links.record_results(&mut answer.results);
 
@@ -279,14 +279,8 @@ fn note_nothing_submitted(failure: CliError) -> CliError {
 /// The jobs of one request.
 struct Batch {
     lines: Vec<u64>,
-    /// The fields of the body, without `earlier`. They are text, because the node must see invalid specs as written.
+    /// The fields of the body. They are text, because the node must see invalid specs as written.
     fields: String,
-    earlier: Option<JobId>,
-}
-
-async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
-    let Some(earlier) = earlier else { return send(context, fields).await };
-    send(context, &format!(r#""earlier":{earlier},{fields}"#)).await
 }
 
 pub async fn send(context: &CliContext, fields: &str) -> Result<SubmitAnswer, CliError> {
@@ -300,11 +294,8 @@ struct BatchReader<'p> {
     jobs: JobReader<'p>,
     atomic: bool,
     once: bool,
-    /// With `--key`, the unique key and the revision of each job that is sent.
-    keys: Vec<(Arc<str>, String)>,
-    /// The records of their files, as JSON.
-    files: Vec<String>,
-    labels: Labels,
+    /// With `--key`, the position in the plan of each job that is sent.
+    positions: Vec<usize>,
     /// The positions of the jobs that begin a request.
     request_starts: BTreeSet<usize>,
     /// The number of jobs in the batches so far.
@@ -321,29 +312,24 @@ struct BatchReader<'p> {
 
 impl<'p> BatchReader<'p> {
     fn open(options: &'p BulkOptions) -> Result<Self, CliError> {
-        let jobs = JobReader::open(&options.jobs)?;
-        let (atomic, once) = (options.atomic, options.conflict.once);
-        let references = options.references.clone();
         Ok(Self {
             options,
-            jobs,
-            atomic,
-            once,
-            keys: Vec::new(),
-            files: Vec::new(),
-            labels: Labels::default(),
+            jobs: JobReader::open(&options.jobs)?,
+            atomic: options.atomic,
+            once: options.conflict.once,
+            positions: Vec::new(),
             request_starts: BTreeSet::new(),
             count: 0,
             plan: None,
             links: DependencyResolver::default(),
-            references,
+            references: options.references.clone(),
             groups: BTreeSet::new(),
             deferred: None,
             failed: None,
         })
     }
 
-    fn next(&mut self) -> Result<Option<Batch>, CliError> {
+    fn next(&mut self, keyed: Option<&KeyedPlan>) -> Result<Option<Batch>, CliError> {
         if let Some(failed) = &self.failed {
             let message = format!(
                 "line {}: {}; the earlier lines were submitted, so fix this line and submit the rest",
@@ -353,11 +339,11 @@ impl<'p> BatchReader<'p> {
         }
 
         let (mut lines, mut list) = (Vec::new(), String::new());
-        let mut revisions = Vec::new();
-        let mut files = String::new();
+        let mut record_bytes = 0;
         while let Some(job) = self.next_job(!lines.is_empty())? {
             self.atomic |= self.jobs.is_atomic();
             self.once |= self.jobs.is_once();
+            let keyed_line = keyed.zip(self.positions.get(self.count).copied());
             let text = match &job.parsed {
                 ParsedJob::Invalid(text, _) => text.to_string(),
                 ParsedJob::Spec(spec) => {
@@ -365,16 +351,16 @@ impl<'p> BatchReader<'p> {
                     let mut linked = self.links.resolve(spec, lines.len());
 
                     self.options.conflict.apply(&mut linked);
-                    if let Some((unique, _)) = self.keys.get(self.count) {
-                        linked.unique = Some(unique.clone());
+                    if let Some((plan, position)) = keyed_line {
+                        linked.unique = Some(plan.rows[position].unique.clone());
                     } else if (self.once || self.options.conflict.needs_key()) && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
                     }
-                    serialize_spec(&linked)
+                    serde_json::to_string(&linked).expect("specs encode")
                 }
             };
 
-            let is_full = lines.len() >= self.options.batch || list.len() + files.len() + text.len() > BATCH_BYTES_MAX;
+            let is_full = lines.len() >= self.options.batch || list.len() + record_bytes + text.len() > BATCH_BYTES_MAX;
             if !lines.is_empty() && !self.atomic && (is_full || self.request_starts.contains(&self.count)) {
                 // The job was already read, so it must become the first job of the next request.
                 self.deferred = Some(job);
@@ -384,10 +370,7 @@ impl<'p> BatchReader<'p> {
             list.push_str(if lines.is_empty() { "" } else { "," });
             list.push_str(&text);
             lines.push(job.line);
-            revisions.extend(self.keys.get(self.count).map(|(_, revision)| revision.clone()));
-            if let Some(record) = self.files.get(self.count) {
-                files.extend([if files.is_empty() { "" } else { "," }, record]);
-            }
+            record_bytes += keyed_line.and_then(|(plan, at)| plan.files().record(at)).map_or(0, |record| record.len());
             self.count += 1;
             match (&mut self.plan, &job.parsed) {
                 (Some(plan), ParsedJob::Spec(spec)) => plan.add(job.line, spec),
@@ -411,14 +394,13 @@ impl<'p> BatchReader<'p> {
         let environment = environment.map(|environment| format!(r#""environment":{},"#, json!(environment)));
         let environment = environment.unwrap_or_default();
         let once = if self.once { r#""once":true,"# } else { "" };
-        let revisions =
-            if revisions.is_empty() { String::new() } else { format!(r#""revisions":{},"#, json!(revisions)) };
-        let labels = self.labels.fields(self.count - lines.len()..self.count);
-
-        let files = if files.is_empty() { files } else { format!(r#""files":[{files}],"#) };
-        let fields =
-            format!(r#""atomic":{},{files}{once}{revisions}{labels}{environment}"jobs":[{list}]"#, self.atomic);
-        Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
+        // The file can have gained lines since it was compared. The node then rejects the request for its missing revisions.
+        let positions = self.positions.get(self.count - lines.len()..self.count).unwrap_or_default();
+        let keys = keyed.map(|plan| plan.fields(positions)).unwrap_or_default();
+        let earlier =
+            self.links.earlier.filter(|_| self.once).map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default();
+        let fields = format!(r#""atomic":{},{earlier}{once}{keys}{environment}"jobs":[{list}]"#, self.atomic);
+        Ok(Some(Batch { lines, fields }))
     }
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.
@@ -441,10 +423,6 @@ impl<'p> BatchReader<'p> {
 fn sweep_group(options: &BulkOptions) -> Option<&str> {
     let template = options.jobs.template().filter(|_| options.jobs.is_sweep())?;
     template.spec.groups.first().map(|group| &**group)
-}
-
-fn serialize_spec(spec: &Spec) -> String {
-    serde_json::to_string(spec).expect("specs encode")
 }
 
 impl SubmitProgress {

@@ -94,7 +94,7 @@ impl ListPlan {
         request.changed_groups.sort_unstable();
         request.changed_groups.dedup();
 
-        let rows = compare(context, ANY_GROUP, &versions, request).await?.rows;
+        let rows = compare(context, ANY_GROUP, &versions, request).await?;
         for ((number, version), row) in self.numbers.drain(..).zip(versions).zip(rows) {
             let is_first = self.keys.insert((row.unique, version.tenant));
             self.actions.push(number, if is_first { row.action } else { RowAction::Keep });

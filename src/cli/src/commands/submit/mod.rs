@@ -19,7 +19,7 @@ mod table;
 use std::path::PathBuf;
 
 use raftq_api::{
-    Field, JobStatus, OnConflict, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, SubmitResult, endpoints::SubmitJobs,
+    Field, JobStatus, OnConflict, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs,
 };
 use raftq_client::EndpointCall;
 use serde_json::json;
@@ -293,43 +293,7 @@ fn print_job_id(context: &CliContext, id: u64, existed: bool, follow: bool) -> R
 }
 
 /// Submits one job and reports how an existing job was handled. Returns the ID and whether the job already existed.
-async fn submit_job(context: &CliContext, spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
-    let result = send(context, spec, once).await?;
-    let (id, existed) = into_accepted(&result)?;
-    let mut ignored = IgnoredSettings::default();
-    ignored.add(&result);
-    ignored.warnings().for_each(|warning| context.output.note(&warning));
-    if existed {
-        context.output.note(&describe_existing(context, id, result.outcome).await);
-    }
-    Ok((id, existed))
-}
-
-/// Like [`submit_job`], with the plan's summary as the report.
-async fn submit_keyed_job(context: &CliContext, mut spec: Spec, mut plan: KeyedPlan) -> Result<(u64, bool), CliError> {
-    let (unique, revision) = plan.key_of(0);
-    spec.unique = Some(unique);
-    plan.prune_before(context, 1, &[]).await?;
-
-    let spec = serde_json::to_string(&spec).expect("specs encode");
-    let files = plan.files().record(0).map(|record| format!(r#""files":[{record}],"#)).unwrap_or_default();
-    let labels = plan.labels.fields([0].into_iter());
-    let fields = format!(r#"{files}"once":true,"revisions":["{revision}"],{labels}"jobs":[{spec}]"#);
-    let response = bulk::send(context, &fields).await?;
-    let mut ignored = IgnoredSettings::default();
-    ignored.add_warnings(&response);
-
-    let result = plan.actions.record(response.results, |_| None).1.pop().unwrap_or_default();
-    let (id, existed) = into_accepted(&result)?;
-    ignored.add(&result);
-    ignored.warnings().for_each(|warning| context.output.note(&warning));
-
-    plan.finish(context, &[id]).await.map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
-    plan.report(context, None);
-    Ok((id, existed))
-}
-
-async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<SubmitResult, CliError> {
+async fn submit_job(context: &CliContext, mut spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
     // Nodes of 0.15.0 default to `keep`.
     if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
         spec.on_conflict = Some(OnConflict::RetryFailed);
@@ -338,11 +302,26 @@ async fn send(context: &CliContext, mut spec: Spec, once: bool) -> Result<Submit
     let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
     let response: SubmitAnswer =
         context.request(SubmitJobs).map_call(from_running_job).body(&request).send_as().await?;
+    let (id, existed) = accept(context, &response)?;
+    if existed {
+        context.output.note(&describe_existing(context, id, response.results[0].outcome).await);
+    }
+    Ok((id, existed))
+}
 
-    let mut ignored = IgnoredSettings::default();
-    ignored.add_warnings(&response);
-    ignored.warnings().for_each(|warning| context.output.note(&warning));
-    Ok(response.results.into_iter().next().unwrap_or_default())
+/// Like [`submit_job`], with the plan's summary as the report.
+async fn submit_keyed_job(context: &CliContext, mut spec: Spec, mut plan: KeyedPlan) -> Result<(u64, bool), CliError> {
+    spec.unique = Some(plan.rows[0].unique.clone());
+    plan.prune_before(context, 1, &[]).await?;
+
+    let spec = serde_json::to_string(&spec).expect("specs encode");
+    let response = bulk::send(context, &format!(r#""once":true,{}"jobs":[{spec}]"#, plan.fields(&[0]))).await?;
+    let (id, existed) = accept(context, &response)?;
+    plan.actions.record(response.results, |_| None);
+
+    plan.finish(context, &[id]).await.map_err(|failure| failure.with_progress(format!("job {id} was submitted")))?;
+    plan.report(context, None);
+    Ok((id, existed))
 }
 
 /// Describes what the submission did with the job that has its unique key.
@@ -362,11 +341,17 @@ async fn describe_existing(context: &CliContext, id: u64, outcome: Option<Submit
     }
 }
 
-/// Returns the ID and whether the job already existed, or the job's rejection.
-fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
-    match (result.id, &result.error) {
+/// Prints the warnings. Returns the ID and whether the job already existed, or the job's rejection.
+fn accept(context: &CliContext, response: &SubmitAnswer) -> Result<(u64, bool), CliError> {
+    let result = response.results.first().cloned().unwrap_or_default();
+    let mut ignored = IgnoredSettings::default();
+    ignored.add_warnings(response);
+    ignored.add(&result);
+    ignored.warnings().for_each(|warning| context.output.note(&warning));
+
+    match (result.id, result.error) {
         (Some(id), _) => Ok((id.0, result.existed == Some(true))),
-        (None, Some(error)) => Err(CliError::Rejected(error.clone())),
+        (None, Some(error)) => Err(CliError::Rejected(error)),
         (None, None) => Err(anyhow::anyhow!("invalid response to the submission: expected an ID or an error").into()),
     }
 }

@@ -20,16 +20,16 @@ use crate::{
 pub const ANY_GROUP: &str = "list";
 pub const ROWS_PER_REQUEST: usize = 1000;
 /// Stands for an input that gets a new job. No job has this ID, so it differs from every earlier input.
-pub const NEW_JOB: JobId = JobId(0);
+const NEW_JOB: JobId = JobId(0);
 /// The number of IDs that a message lists.
 const IDS_LISTED_MAX: usize = 10;
 
 /// What happens to each line: first as planned, and then as the results show.
 #[derive(Default)]
 pub struct Actions {
-    pub numbers: Vec<u64>,
+    numbers: Vec<u64>,
     /// `None` if the line was rejected.
-    pub of_lines: Vec<Option<RowAction>>,
+    of_lines: Vec<Option<RowAction>>,
     recorded: usize,
 }
 
@@ -115,8 +115,8 @@ pub async fn compare(
     group: &str,
     rows: &[RowVersion],
     mut request: PlanRequest,
-) -> Result<PlanResponse, CliError> {
-    let names = names_of(rows);
+) -> Result<Vec<RowPlan>, CliError> {
+    let names: BatchNames = rows.iter().enumerate().filter_map(|(at, row)| Some((row.name.as_deref()?, at))).collect();
     let mut planned = Vec::with_capacity(rows.len());
     loop {
         let start = planned.len();
@@ -136,8 +136,7 @@ pub async fn compare(
         note_changed_groups(&mut request, &rows[start..end], &response.rows)?;
         planned.append(&mut response.rows);
         if end == rows.len() {
-            response.rows = planned;
-            return Ok(response);
+            return Ok(planned);
         }
     }
 }
@@ -169,12 +168,8 @@ pub fn version_of(key: impl Into<std::sync::Arc<str>>) -> RowVersion {
     RowVersion { key: key.into(), ..RowVersion::default() }
 }
 
-pub fn names_of(rows: &[RowVersion]) -> BatchNames<'_> {
-    rows.iter().enumerate().filter_map(|(position, row)| Some((row.name.as_deref()?, position))).collect()
-}
-
 /// Returns a row in which IDs replace the references to the rows of earlier requests.
-pub fn link_to_earlier(rows: &[RowVersion], position: usize, names: &BatchNames, earlier: &[RowPlan]) -> RowVersion {
+fn link_to_earlier(rows: &[RowVersion], position: usize, names: &BatchNames, earlier: &[RowPlan]) -> RowVersion {
     let mut row = rows[position].clone();
     for depends in &mut row.depends {
         if let Some(input) = resolve_position(&depends.on, position, names).and_then(|input| earlier.get(input)) {
@@ -185,7 +180,7 @@ pub fn link_to_earlier(rows: &[RowVersion], position: usize, names: &BatchNames,
 }
 
 /// Tells the later requests which groups these rows give new jobs.
-pub fn note_changed_groups(request: &mut PlanRequest, rows: &[RowVersion], plans: &[RowPlan]) -> Result<(), CliError> {
+fn note_changed_groups(request: &mut PlanRequest, rows: &[RowVersion], plans: &[RowPlan]) -> Result<(), CliError> {
     if plans.len() != rows.len() {
         return Err(anyhow::anyhow!("invalid plan: expected one entry per row").into());
     }

@@ -26,7 +26,7 @@ pub async fn in_use(context: &CliContext, candidates: SessionKeys) -> Result<Ses
 
     let keys = candidates.into_iter().flat_map(<[_; 2]>::from);
     let versions: Vec<_> = keys.map(version_of).collect();
-    let rows = compare(context, ANY_GROUP, &versions, PlanRequest::default()).await?.rows;
+    let rows = compare(context, ANY_GROUP, &versions, PlanRequest::default()).await?;
 
     let used = rows.as_chunks().0.iter().filter(|[current, stored]| current.id.is_none() && stored.id.is_some());
     Ok(used.map(|[current, stored]| (current.unique.clone(), stored.unique.clone())).collect())

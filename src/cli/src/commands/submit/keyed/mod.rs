@@ -1,11 +1,11 @@
 //! `--key` and `--prune`, for a table, a pipeline or a single job (docs/reference/tables.md, Keys).
 //!
 //! `list` describes each of the three as rows with keys and revisions, which the cluster compares with their jobs. This
-//! module removes the jobs that are left over, `labels` and `checks` reject what may be other work, and `report` explains
+//! module removes the jobs that are left over, `directory` and `checks` reject what may be other work, and `report` explains
 //! the plan.
 
 mod checks;
-mod labels;
+mod directory;
 mod list;
 mod report;
 
@@ -20,11 +20,9 @@ use raftq_api::{
     endpoints::{ExistingJob, KeyKind, PlanRequest, PlanResponse, ReplaceMembers, RowAction, RowPlan},
 };
 use raftq_types::{error_code::ErrorCode, limits::REPLACEMENTS_PER_REQUEST_MAX};
+use serde_json::json;
 
-pub use self::{
-    labels::Labels,
-    list::{KeyedList, Purpose},
-};
+pub use self::list::{KeyedList, Purpose};
 use super::{
     files::{FileArgs, FilePlan},
     plan::{Actions, compare, read_dependents, send},
@@ -67,7 +65,9 @@ pub struct KeyedPlan {
     prunes: bool,
     pub actions: Actions,
     pub rows: Vec<RowPlan>,
-    pub labels: Labels,
+    /// Whether the cluster stores the keys and their directory.
+    records_keys: bool,
+    directory: Option<Arc<str>>,
     /// The groups that need a new batch, because the current one would count deleted jobs.
     pub new_batches: BTreeSet<Arc<str>>,
     /// The highest index in the batch, if that batch belongs to a run of a schedule.
@@ -115,12 +115,15 @@ impl KeyedPlan {
             batches.insert(group.clone(), send(context, group, &request).await?);
         }
 
-        plan.labels = Labels::new(&plan.list, &batches, new_batch)?;
-        request.directory.clone_from(&plan.labels.directory);
-        plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?.rows;
+        plan.records_keys = batches.values().all(|batch| batch.records_keys == Some(true));
+        if plan.records_keys {
+            plan.directory = directory::find(&batches, new_batch)?;
+            request.directory.clone_from(&plan.directory);
+        }
+        plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
         let records_files = batches.values().all(|batch| batch.records_files == Some(true));
         if plan.list.files.compare(context, records_files, &plan.rows, &mut plan.list.versions).await? {
-            plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?.rows;
+            plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
         }
 
         if new_batch {
@@ -139,7 +142,7 @@ impl KeyedPlan {
         request.pruned_groups.extend(plan.removals.keys().cloned().chain(plan.regrouped().into_keys()));
         let changes_groups = !request.changed_groups.is_empty() || !request.pruned_groups.is_empty();
         if changes_groups && plan.list.purpose == Purpose::DryRun {
-            plan.rows = compare(context, &first_group, &plan.list.versions, request).await?.rows;
+            plan.rows = compare(context, &first_group, &plan.list.versions, request).await?;
         }
 
         for (number, row) in plan.list.numbers.iter().zip(&plan.rows) {
@@ -148,9 +151,22 @@ impl KeyedPlan {
         Ok(plan)
     }
 
-    /// Returns the unique key and the revision with which to submit a line.
-    pub fn key_of(&self, position: usize) -> (Arc<str>, String) {
-        (self.rows[position].unique.clone(), self.list.versions[position].revision.clone().unwrap_or_default())
+    /// Returns the fields of a request that submits the lines at these positions, each followed by a comma.
+    pub fn fields(&self, positions: &[usize]) -> String {
+        let list = &self.list;
+        let revisions: Vec<_> = positions.iter().map(|at| &list.versions[*at].revision).collect();
+        let mut fields = format!(r#""revisions":{},"#, json!(revisions));
+
+        let files: Vec<String> = positions.iter().filter_map(|at| list.files.record(*at)).collect();
+        if !files.is_empty() {
+            fields = format!(r#"{fields}"files":[{}],"#, files.join(","));
+        }
+        if self.records_keys {
+            let key = |at: &usize| json!({ "name": list.names[*at], "group": list.versions[*at].groups[0] });
+            let keys: Vec<_> = positions.iter().map(key).collect();
+            fields = format!(r#"{fields}"keys":{},"directory":{},"#, json!(keys), json!(self.directory));
+        }
+        fields
     }
 
     pub fn files(&self) -> &FilePlan {

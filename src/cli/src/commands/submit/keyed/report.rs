@@ -33,9 +33,8 @@ impl KeyedPlan {
 
         let mut reasons: BTreeMap<String, Vec<u64>> = BTreeMap::new();
         for position in self.actions.positions(RowAction::Replace) {
-            if let Some(reason) = self.files().reason(position).or_else(|| self.reason(position, table)) {
-                reasons.entry(reason).or_default().push(self.list.numbers[position]);
-            }
+            let reason = self.files().reason(position).unwrap_or_else(|| self.reason(position, table));
+            reasons.entry(reason).or_default().push(self.list.numbers[position]);
         }
         let mut reasons = Vec::from_iter(reasons);
         reasons.sort_by_key(|(_, lines)| std::cmp::Reverse(lines.len()));
@@ -66,8 +65,7 @@ impl KeyedPlan {
         })
     }
 
-    /// Returns `None` if the cluster is too old to tell.
-    fn reason(&self, position: usize, table: Option<&TableJobs>) -> Option<String> {
+    fn reason(&self, position: usize, table: Option<&TableJobs>) -> String {
         let row = &self.rows[position];
         let text = match (row.reason, row.job.as_deref()) {
             (Some(ReplaceReason::Revision), Some(old)) => {
@@ -76,18 +74,17 @@ impl KeyedPlan {
                 match columns.as_deref().unwrap_or_default() {
                     [] if !self.list.environments.contains(&old.environment) => "the inherited environment has changed",
                     [] => "the command, its variables or its directory have changed",
-                    [column] => return Some(format!("the column `{column}` has changed")),
-                    columns => return Some(format!("the columns `{}` have changed", columns.join("`, `"))),
+                    [column] => return format!("the column `{column}` has changed"),
+                    columns => return format!("the columns `{}` have changed", columns.join("`, `")),
                 }
             }
             (Some(ReplaceReason::Unsuccessful), _) => "the earlier job did not succeed",
             _ if self.prunes && self.list.kind != KeyKind::Table && !row.former_groups.is_empty() => {
                 "the groups have changed"
             }
-            (None, _) if row.action == RowAction::Replace => return None,
             _ => "the inputs have changed",
         };
-        Some(text.to_owned())
+        text.to_owned()
     }
 
     fn leftover_notes(&self) -> Vec<String> {

@@ -5,14 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use raftq_api::{Inherited, JobId, Spec, command_key, inherited, text_digest, whole_key};
-use raftq_types::job::Json;
+use raftq_api::{Inherited, JobId, Spec, command_key, text_digest, whole_key};
 use serde_json::{json, value::RawValue};
 
 use super::{Cell, CellValue, Row, Table};
 use crate::{
     commands::submit::{
         keyed::KeyArgs,
+        list_plan::environment_digest,
         session_keys::{SessionKeys, session_digest},
     },
     context::CliContext,
@@ -84,7 +84,7 @@ impl TableJobs {
 
         let keys = template.spec.unique.is_some().then(|| KeyContext {
             directory,
-            inherited: template.environment.as_ref().and_then(|env| inherited(&Json(json!(env).to_string().into()))),
+            inherited: template.environment.as_ref().and_then(environment_digest),
             session_inherited: template.environment.as_ref().and_then(session_digest),
         });
         let jobs = Self {
@@ -125,7 +125,7 @@ impl TableJobs {
 
     /// Returns the spec of the row at this position. Fails if the row lacks a value that a placeholder requires.
     pub fn spec(&self, position: usize) -> Result<Spec, String> {
-        let mut spec = self.spec_of(&self.table, &self.table.rows[position], self.identities[position])?;
+        let mut spec = self.build_spec(position, self.keys.as_ref().and_then(|keys| keys.inherited))?;
         if let Some(row) = self.keyed.get(position) {
             spec.unique = Some(row.unique.clone());
         } else if let Some(key) = spec.unique.as_ref().and_then(|key| self.session_keys.get(key)) {
@@ -136,17 +136,11 @@ impl TableJobs {
 
     /// Returns the rows' keys from before 0.14.0, if those differ.
     pub(super) fn possible_session_keys(&self) -> SessionKeys {
-        let rows = self.table.rows.iter().zip(&self.identities);
-        let keys = rows.filter_map(|(row, identity)| {
-            let session_key = self.session_key(&self.table, row, *identity)?;
-            Some((self.spec_of(&self.table, row, *identity).ok()?.unique?, session_key))
-        });
-        keys.collect()
-    }
-
-    pub(super) fn session_key(&self, table: &Table, row: &Row, identity: RowIdentity) -> Option<Arc<str>> {
-        let digest = self.keys.as_ref()?.session_inherited?;
-        self.build_spec(table, row, identity, Some(digest)).ok()?.unique
+        let Some(KeyContext { inherited, session_inherited: Some(session), .. }) = self.keys else {
+            return SessionKeys::new();
+        };
+        let key = |position, digest| self.build_spec(position, digest).ok()?.unique;
+        (0..self.count()).filter_map(|at| key(at, inherited).zip(key(at, Some(session)))).collect()
     }
 
     /// Returns the job of a row that does not have to be sent.
@@ -164,18 +158,10 @@ impl TableJobs {
         text_digest(&(&spec.argv, &spec.shell, &spec.env, &spec.run_as, files, context, spec.depends.is_empty()))
     }
 
-    /// Like [`Self::spec`], for a row of any table.
-    pub(super) fn spec_of(&self, table: &Table, row: &Row, identity: RowIdentity) -> Result<Spec, String> {
-        self.build_spec(table, row, identity, self.keys.as_ref().and_then(|keys| keys.inherited))
-    }
-
-    fn build_spec(
-        &self,
-        table: &Table,
-        row: &Row,
-        identity: RowIdentity,
-        inherited: Option<Inherited>,
-    ) -> Result<Spec, String> {
+    fn build_spec(&self, position: usize, inherited: Option<Inherited>) -> Result<Spec, String> {
+        let table = &self.table;
+        let row = &table.rows[position];
+        let identity = self.identities[position];
         let index = identity.index;
         let shared = &self.template.spec;
         let fill = |text: &str| table.substitute(text, row, str::to_owned, str::to_owned);
