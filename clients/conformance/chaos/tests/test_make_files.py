@@ -6,6 +6,8 @@ import random
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from chaos.harness.clock_node import ClockNode
 from chaos.harness.lifetime import Lifetime
 from chaos.harness.terminal import Terminal
@@ -53,6 +55,10 @@ class Project:
         for directory in (self.directory, self.twin):
             (directory / name).write_text(text)
 
+    def delete(self, name: str) -> None:
+        for directory in (self.directory, self.twin):
+            (directory / name).unlink(missing_ok=True)
+
     def targets(self) -> list[str]:
         return [*(f"{sample}.{stage}" for sample in self.samples for stage in ("fit", "check")), "merged", "report"]
 
@@ -67,9 +73,7 @@ class Project:
         self.write(self.choices.choice(["limits", *(f"data/{sample}" for sample in self.samples)]), self.fresh_text())
 
     def delete_output(self) -> None:
-        target = self.choices.choice(self.targets())
-        for directory in (self.directory, self.twin):
-            (directory / target).unlink(missing_ok=True)
+        self.delete(self.choices.choice(self.targets()))
 
     def submit_samples(self, group: str, exit_codes: tuple[int, ...] = (0,)) -> None:
         lines = []
@@ -93,8 +97,8 @@ class Project:
         files = ["--depends", f"{merged}:success", "--input", "merged", "--output", "{name}"]
         self.user.run("submit", *table, *files, "--", "sh", "report.sh", "{name}", "merged", stdin="name\nreport\n")
 
-    def run_make(self) -> None:
-        subprocess.run(["make", "--silent"], cwd=self.twin, check=True)
+    def run_make(self, *targets: str) -> None:
+        subprocess.run(["make", "--silent", *targets], cwd=self.twin, check=True)
         # Make would miss a change within the same tick of the file system's clock.
         for path in self.twin.rglob("*"):
             os.utime(path, (86_400, 86_400))
@@ -107,6 +111,9 @@ class Project:
         self.write("runs", "")
         self.run_script()
         self.run_make()
+        self.compare(verdict)
+
+    def compare(self, verdict: Verdict) -> None:
         outcomes = {"Make": self.outcome(self.twin), "raftq": self.outcome(self.directory)}
         verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, self.user.take_transcript())
 
@@ -127,6 +134,59 @@ def test_script_after_changes_to_files_runs_what_make_runs(lifetime, verdict, re
             for change in step:
                 change()
             project.build_and_compare(verdict)
+
+
+@pytest.mark.parametrize(
+    "command",
+    ["sh -s s000.fit data/s000 <fit.sh", "cat fit.sh | sh -s s000.fit data/s000", "echo s000.fit data/s000 | xargs sh fit.sh"],
+)
+def test_edit_script_that_is_run_indirectly_equals_make(terminal, verdict, command):
+    project = Project(terminal, random.Random(command))
+    for is_edited in (False, False, True, False):
+        if is_edited:
+            project.write("fit.sh", SCRIPT.format(version="edited"))
+        project.write("runs", "")
+        terminal.run("submit", "--group", project.group, "--key", "fit", "--wait", "--shell", command)
+        project.run_make("s000.fit")
+        project.compare(verdict)
+
+
+def test_job_whose_jobs_have_changed_files_equals_make(terminal, verdict):
+    project = Project(terminal, random.Random(0))
+    fit = "raftq submit -g $1.fit --key fit --input data --output s000.fit --wait -- sh fit.sh s000.fit data/s000"
+    project.write("inner.sh", fit)
+    project.write("outer.sh", "raftq submit -g $1.inner --key inner --wait -- sh inner.sh $1")
+
+    changes = [
+        lambda: project.write("fit.sh", SCRIPT.format(version="edited")),
+        lambda: project.write("data/s000", "changed"),
+        lambda: project.delete("s000.fit"),
+    ]
+    for change in [None, *changes, None]:
+        if change:
+            change()
+        project.write("runs", "")
+        terminal.run("submit", "--group", project.group, "--key", "outer", "--wait", "--", "sh", "outer.sh", project.group)
+        project.run_make("s000.fit")
+        project.compare(verdict)
+
+
+def test_loop_of_keys_in_a_new_batch_merges_only_its_current_samples(terminal, verdict):
+    project = Project(terminal, random.Random(0))
+    submit = ["submit", "--wait", "--group"]
+    for samples in (project.samples, project.samples[1:]):
+        project.write("runs", "")
+        for sample in samples:
+            flags = ["--key", sample, *(["--new-batch"] if sample == samples[0] else [])]
+            fit = f'sh fit.sh {sample}.fit data/{sample}; echo \'"{sample}"\' >"$RAFTQ_RESULT_FILE"'
+            terminal.run(*submit, project.group, *flags, "--shell", fit)
+
+        merge = terminal.run(
+            *submit, f"{project.group}.all", "--key", "all", "-d", f"group:{project.group}:success", "--", "true"
+        )
+        assert terminal.inputs(merge.strip()) == samples
+        project.run_make(*(f"{sample}.fit" for sample in samples))
+        project.compare(verdict)
 
 
 def test_second_project_is_rejected_and_leaves_the_first_equal_to_make(lifetime, verdict):

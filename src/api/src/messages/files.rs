@@ -18,9 +18,21 @@ pub struct FileRecord {
     /// The absolute paths of the files that the job writes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<Arc<str>>,
-    /// A job that must be replaced, because one of its outputs is missing.
+    /// A job that must be replaced, because one of its outputs is missing, or a job that it has submitted is outdated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incomplete_job: Option<JobId>,
+}
+
+/// The files of the keyed jobs that a keyed job has submitted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct OwnedFiles {
+    /// The inputs in their records.
+    pub inputs: Vec<InputVersion>,
+    /// The outputs of the jobs that have succeeded.
+    pub outputs: Vec<Arc<str>>,
+    /// The outputs of all jobs, and the files that receive their standard output and error.
+    pub written: Vec<Arc<str>>,
 }
 
 /// One version of a file.

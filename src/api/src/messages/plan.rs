@@ -6,7 +6,7 @@ use raftq_types::spec::derived_key::is_digest;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use super::files::FileRecord;
+use super::files::{FileRecord, OwnedFiles};
 use crate::{Depends, JobId};
 
 /// Rows of a table.
@@ -146,6 +146,9 @@ pub struct RowPlan {
     /// That job's record of its files, if it has one and is the user's own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files: Option<Box<FileRecord>>,
+    /// The files of the keyed jobs that that job has submitted, unless it would be replaced anyway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owned_files: Option<Box<OwnedFiles>>,
 }
 
 /// A job that a submission may replace or remove.

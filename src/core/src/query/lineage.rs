@@ -3,7 +3,9 @@
 //! A job without a key passes its own lineage on. A script therefore behaves alike whether a user runs it in a terminal or
 //! submits it as a job.
 
-use raftq_types::ids::JobId;
+use std::{collections::BTreeMap, sync::Arc};
+
+use raftq_types::{ids::JobId, job::Spec};
 
 use crate::{
     rows::{
@@ -34,6 +36,26 @@ pub fn owned_jobs(rows: &dyn RowReader, owner: JobId, limit: usize) -> Vec<JobId
                 if is_keyed {
                     owners.push(id);
                 }
+            }
+        }
+    }
+    jobs
+}
+
+/// Returns the keyed jobs that this keyed job has submitted, at any depth, including those that it shares. If an owner
+/// has submitted a key several times, only the newest job counts.
+pub fn keyed_descendants(rows: &dyn RowReader, owner: JobId) -> BTreeMap<JobId, Arc<Spec>> {
+    let mut jobs = BTreeMap::new();
+    let mut owners = vec![owner];
+    while let Some(owner) = owners.pop() {
+        let mut newest = BTreeMap::new();
+        for id in rows.scan_prefix(workflow::owned_key(owner, JobId(0))).map_all(|key, ()| key.owned_job()) {
+            let spec = rows.read(keys::Spec(id)).map(|stored| stored.spec).filter(|spec| spec.revision.is_some());
+            newest.extend(spec.map(|spec| (spec.unique.clone(), (id, spec))));
+        }
+        for (id, spec) in newest.into_values() {
+            if jobs.insert(id, spec).is_none() {
+                owners.push(id);
             }
         }
     }

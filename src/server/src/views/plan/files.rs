@@ -1,12 +1,19 @@
-//! Lists the files that upstream jobs write, which a submitter must not compare (docs/reference/files.md).
+//! Lists the files of other jobs that a submitter must know: those that upstream jobs write, which it must not compare,
+//! and those of the jobs that a row has submitted, which it must compare (docs/reference/files.md).
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq_api::spec::exec_args::output_files;
-use raftq_core::rows::{RowReader, batches::read_memberships};
+use raftq_api::{
+    endpoints::{FileRecord, OwnedFiles},
+    spec::exec_args::output_files,
+};
+use raftq_core::{
+    query::lineage,
+    rows::{RowReader, batches::read_memberships},
+};
 use raftq_types::{
     ids::JobId,
-    job::{JobRef, Payload, Spec},
+    job::{Job, JobRef, Payload, Spec, Status},
 };
 
 use super::{Planner, ROWS_PER_LOCK, is_member};
@@ -36,6 +43,28 @@ impl Planner<'_> {
             }
         }
         files
+    }
+
+    /// Returns `None` if the job has submitted no job that has files.
+    pub(super) fn owned_files(&self, rows: &dyn RowReader, owner: &Job) -> Option<Box<OwnedFiles>> {
+        let mut files = OwnedFiles::default();
+        for (id, spec) in lineage::keyed_descendants(rows, owner.first_of_chain()) {
+            let Some(record) = spec.files.as_deref().filter(|_| self.is_own(&spec) && self.can_read(id)) else {
+                continue;
+            };
+            let FileRecord { inputs, outputs, .. } = record.into();
+            files.inputs.extend(inputs);
+            files.written.extend(written_files(id, &spec));
+
+            let has_succeeded =
+                || read::read_finished_job(rows, id).is_some_and(|found| found.job.status() == Status::Success);
+            if !outputs.is_empty() && has_succeeded() {
+                files.outputs.extend(outputs);
+            }
+        }
+        files.inputs.sort_unstable();
+        files.inputs.dedup();
+        (!files.inputs.is_empty() || !files.outputs.is_empty()).then(|| Box::new(files))
     }
 
     fn members_of(&self, rows: &dyn RowReader, group: &Arc<str>) -> Vec<JobId> {

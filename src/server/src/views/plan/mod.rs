@@ -234,6 +234,9 @@ impl<'a> Planner<'a> {
 
         let has_inputs = !version.depends.is_empty() || spec.awaited().next().is_some() || job.chain().is_some();
         plan.reason = reason;
+        if version.revision.is_some() && reason.is_none() && job.had_leases() {
+            plan.owned_files = self.owned_files(rows, job);
+        }
         plan.former_groups = self.former_groups(rows, version, &spec, &memberships);
         if reason == Some(ReplaceReason::Revision) {
             plan.job = Some(Box::new(self.describe_changed(rows, job, &spec)));

@@ -55,6 +55,7 @@ impl FilePlan {
             return self.check_nothing_declared().map(|()| false);
         }
 
+        self.examine_owned_files(rows);
         let jobs = std::mem::take(&mut self.jobs);
         let writers = Box::pin(Writers::read(context, &jobs, &mut self.paths)).await?;
         let mut digests = Digests::new(digests::cache_directory());
@@ -107,6 +108,30 @@ impl FilePlan {
         ))
     }
 
+    /// Notes the lines whose jobs have submitted outdated work. Only running such a job again can submit that work again.
+    fn examine_owned_files(&mut self, rows: &[RowPlan]) {
+        let owners =
+            rows.iter().enumerate().filter_map(|(position, row)| Some((position, row.owned_files.as_deref()?)));
+        let written = owners.clone().flat_map(|(_, files)| &files.written);
+        let writers = Writers::of_files(written.map(|file| self.paths.resolve(None, file)));
+        let mut digests = Digests::new(digests::cache_directory());
+
+        for (position, files) in owners {
+            // A file that cannot be checked may have been temporary, or may exist only on the worker.
+            let has_changed =
+                |input: &&InputVersion| digests.of_input(&input.path, &writers).is_ok_and(|now| now != input.digest);
+            let changed = files.inputs.iter().find(has_changed).map(|input| (&input.path, "has changed"));
+            let missing = files.outputs.iter().find(|path| self.paths.output_exists(path) == Ok(false));
+
+            if let Some((path, change)) = changed.or(missing.map(|path| (path, "is missing"))) {
+                self.changes.insert(
+                    position,
+                    format!("{}, a file of a job that it has submitted, {change}", self.paths.show(path)),
+                );
+            }
+        }
+    }
+
     /// Returns the record of one line, and notes why its job is outdated.
     fn examine(
         &mut self,
@@ -117,7 +142,8 @@ impl FilePlan {
         digests: &mut Digests,
     ) -> Result<FileRecord, String> {
         let inputs = self.read_inputs(position, job, writers, digests)?;
-        let mut record = FileRecord { inputs, outputs: job.outputs.clone(), incomplete_job: None };
+        let incomplete_job = row.id.filter(|_| self.changes.contains_key(&position));
+        let mut record = FileRecord { inputs, outputs: job.outputs.clone(), incomplete_job };
 
         let mut change = None;
         for path in &job.outputs {

@@ -4,7 +4,7 @@ use super::shell_commands::{self, Command, Variables, Word};
 use crate::spec_args::placeholders::SHELLS;
 
 /// Programs that run the command in their arguments.
-const WRAPPERS: [&str; 21] = [
+const WRAPPERS: [&str; 24] = [
     "command",
     "conda",
     "env",
@@ -17,15 +17,18 @@ const WRAPPERS: [&str; 21] = [
     "nice",
     "nohup",
     "numactl",
+    "parallel",
     "pipenv",
     "pixi",
     "poetry",
+    "setsid",
     "srun",
     "stdbuf",
     "taskset",
     "time",
     "timeout",
     "uv",
+    "xargs",
 ];
 /// Words that precede a command in shell text.
 const KEYWORDS: [&str; 9] = ["!", "{", "do", "elif", "else", "if", "then", "until", "while"];
@@ -40,8 +43,10 @@ const SCRIPT_OPTIONS: [(&str, &str); 8] = [
     ("psql", "-f"),
     ("java", "-jar"),
 ];
+/// Programs that read their script from standard input, whatever their operands are.
+const SCRIPT_READERS: [&str; 5] = ["R", "duckdb", "mysql", "psql", "sqlite"];
 
-/// A program whose first operand is a script.
+/// A program whose script is its first operand, or else its standard input.
 struct Interpreter {
     /// Without version suffixes.
     names: &'static [&'static str],
@@ -79,7 +84,7 @@ struct Search<'v> {
 pub fn programs_of(argv: Option<&[String]>, shell: Option<&str>, variables: Variables) -> Vec<String> {
     let mut search = Search { variables, directory: Some(".".to_owned()), written: Vec::new(), found: Vec::new() };
     if let Some(argv) = argv {
-        search.command(&argv.iter().cloned().map(Some).collect::<Vec<_>>());
+        search.command(&argv.iter().cloned().map(Some).collect::<Vec<_>>(), &[]);
     }
     if let Some(text) = shell {
         search.shell_text(text);
@@ -91,7 +96,7 @@ impl Search<'_> {
     fn shell_text(&mut self, text: &str) {
         // The directories to which the open subshells return.
         let mut outer = Vec::new();
-        for Command { words, written, depth } in shell_commands::split(text, self.variables) {
+        for Command { words, written, read, depth } in shell_commands::split(text, self.variables) {
             if let Some(directory) = outer.drain(depth.min(outer.len())..).next() {
                 self.directory = directory;
             }
@@ -103,7 +108,7 @@ impl Search<'_> {
             if words.first().is_some_and(|word| matches!(word.as_deref(), Some("cd" | "pushd" | "popd"))) {
                 self.directory = words.get(1).and_then(|word| self.path(word.as_deref()?));
             } else {
-                self.command(words);
+                self.command(words, &read);
             }
 
             let compiled = words.windows(2).filter(|pair| pair[0].as_deref() == Some("-o")).map(|pair| &pair[1]);
@@ -113,7 +118,8 @@ impl Search<'_> {
         }
     }
 
-    fn command(&mut self, words: &[Word]) {
+    /// `stdin` has the files on standard input.
+    fn command(&mut self, words: &[Word], stdin: &[Word]) {
         let Some((Some(program), arguments)) = words.split_first() else { return };
         if program.contains('/') {
             self.add(program);
@@ -123,17 +129,25 @@ impl Search<'_> {
 
         let name = name_of(program);
         if WRAPPERS.contains(&name) {
-            self.wrapped_command(name, arguments);
+            self.wrapped_command(name, arguments, stdin);
+        } else if name == "find" {
+            let commands = arguments.split(|word| word.as_deref() == Some("-exec"));
+            commands.skip(1).for_each(|command| self.command(command, &[]));
         } else if let Some(interpreter) = INTERPRETERS.iter().find(|known| known.names.contains(&name)) {
-            self.script(interpreter, name, arguments);
-        } else if let Some((_, option)) = SCRIPT_OPTIONS.iter().find(|(known, _)| *known == name) {
-            let script = arguments.iter().skip_while(|word| word.as_deref() != Some(*option)).nth(1);
-            script.into_iter().flatten().for_each(|script| self.add(script));
+            self.script(interpreter, name, arguments, stdin);
+        } else if let Some((_, option)) = SCRIPT_OPTIONS.iter().find(|(known, _)| *known == name)
+            && let Some(script) = arguments.iter().skip_while(|word| word.as_deref() != Some(*option)).nth(1)
+        {
+            self.add_all(std::slice::from_ref(script));
+        } else if SCRIPT_READERS.contains(&name) {
+            self.add_all(stdin);
         }
     }
 
     /// Each wrapper has its own options, so a word after any option counts as its value, unless it looks like a program.
-    fn wrapped_command(&mut self, wrapper: &str, arguments: &[Word]) {
+    fn wrapped_command(&mut self, wrapper: &str, arguments: &[Word], stdin: &[Word]) {
+        // These two turn their standard input into arguments.
+        let stdin = if matches!(wrapper, "parallel" | "xargs") { &[] } else { stdin };
         let mut follows_option = false;
         for (position, word) in arguments.iter().enumerate() {
             let word = word.as_deref().unwrap_or("0");
@@ -142,25 +156,32 @@ impl Search<'_> {
             let is_value = follows_option && !word.starts_with("./") && !is_interpreter;
 
             if word.starts_with('-') || word == "run" || is_assignment(word) || is_number || is_value {
-                follows_option = word.starts_with('-') && word != "--" && !word.contains('=');
+                let has_value = word.contains('=') || word.ends_with(|char: char| char.is_ascii_digit() || char == '}');
+                follows_option = match wrapper {
+                    "xargs" => matches!(word, "-a" | "-d" | "-E" | "-I"),
+                    _ => word.starts_with('-') && word != "--" && !has_value,
+                };
             } else if wrapper == "uv" && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py") {
                 return self.add(word);
             } else {
-                return self.command(&arguments[position..]);
+                return self.command(&arguments[position..], stdin);
             }
         }
     }
 
-    fn script(&mut self, interpreter: &Interpreter, name: &str, arguments: &[Word]) {
+    fn script(&mut self, interpreter: &Interpreter, name: &str, arguments: &[Word], stdin: &[Word]) {
         let is_shell = SHELLS.contains(&name);
         let mut code_letter = None;
         let mut words = arguments.iter();
 
-        while let Some(Some(word)) = words.next() {
+        while let Some(word) = words.next() {
+            let Some(word) = word else { return };
             let letters = word.strip_prefix(['-', '+']).filter(|letters| !letters.starts_with('-')).unwrap_or_default();
             if interpreter.value_options.contains(&word.as_str()) || (is_shell && letters.ends_with(['o', 'O'])) {
                 words.next();
-            } else if word.starts_with(['-', '+']) && word != "-" {
+            } else if word == "-" || (is_shell && letters.contains('s') && !letters.contains('c')) {
+                break;
+            } else if word.starts_with(['-', '+']) {
                 // Other programs attach values to options, as in `perl -Mwarnings`.
                 let is_code = |letter: &char| interpreter.code_letters.contains(*letter);
                 let last =
@@ -176,6 +197,9 @@ impl Search<'_> {
                 };
             }
         }
+        if code_letter.is_none() {
+            self.add_all(stdin);
+        }
     }
 
     fn nested_shell(&mut self, text: &str) {
@@ -188,6 +212,10 @@ impl Search<'_> {
         let path = module.replace('.', "/");
         self.add(&format!("{path}.py"));
         self.add(&format!("{path}/__main__.py"));
+    }
+
+    fn add_all(&mut self, files: &[Word]) {
+        files.iter().flatten().for_each(|file| self.add(file));
     }
 
     fn add(&mut self, file: &str) {
@@ -229,7 +257,13 @@ mod tests {
             ("env A=1 timeout -k 5 1h srun -p gpu uv run fit.py", "./fit.py"),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
-            ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl; sh - <data", "./fit.pl"),
+            ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl", "./fit.pl"),
+            ("bash <a; nice sh -s x <b; python - x <c; cat d e | sh; R --no-save <f", "./a,./b,./c,./d,./e,./f"),
+            ("sh a <data; perl -pe 1 <data; sort <data; cat data || sh; xargs sh <data", "./a"),
+            (
+                "xargs -r bin/a <data; xargs -I % sh b %; parallel -j4 bin/c; find . -exec ./d {} +",
+                "./bin/a,./b,./bin/c,./d",
+            ),
             ("awk -F, -f sum.awk data | jq . data 2>&1 >out", "./sum.awk"),
             (">log 2>&1 ./a && \"./$S\" || ./$UNKNOWN # ./b", "./a,./a b"),
             ("(cd \"${S}\" && ./a); (./b); cd $X; ./c; /d", "./a b/a,./b,/d"),

@@ -17,6 +17,8 @@ pub struct Command {
     pub words: Vec<Word>,
     /// The targets of `>` and `>>`.
     pub written: Vec<Word>,
+    /// The files on standard input, after `<` or from `cat FILE |`.
+    pub read: Vec<Word>,
     /// The number of subshells around the command.
     pub depth: usize,
 }
@@ -47,7 +49,11 @@ impl Parser<'_, '_> {
                 '\n' if self.has_here_document => self.give_up(),
                 ';' | '&' | '|' | '\n' | '(' | ')' => {
                     self.chars.next();
-                    self.commands.push(std::mem::replace(&mut command, Command { depth, ..Command::default() }));
+                    let read = match command.words.split_first() {
+                        Some((Some(program), files)) if char == '|' && program == "cat" => files.to_vec(),
+                        _ => Vec::new(),
+                    };
+                    self.commands.push(std::mem::replace(&mut command, Command { read, depth, ..Command::default() }));
                     match char {
                         '(' => self.read_subshell(depth),
                         ')' if depth > 0 => return,
@@ -84,6 +90,8 @@ impl Parser<'_, '_> {
         let target = self.read_word(command.depth);
         if operator.starts_with('>') {
             command.written.push(target);
+        } else if operator == "<" {
+            command.read = vec![target];
         }
     }
 

@@ -66,6 +66,13 @@ impl<'j> Writers<'j> {
         Ok(writers)
     }
 
+    /// Knows only which files are written, and not by whom.
+    pub fn of_files(files: impl Iterator<Item = Arc<str>>) -> Self {
+        let mut writers = Self::of_lines(&[]);
+        files.for_each(|file| writers.logs.add(&file, 0));
+        writers
+    }
+
     pub fn upstream_of(&self, position: usize) -> Upstream<'_, 'j> {
         Upstream {
             writers: self,
