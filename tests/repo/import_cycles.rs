@@ -28,7 +28,6 @@ const MIGRATE_LAYERS: &[(&str, &[&str])] = &[
     (
         "context",
         &[
-            "batch_members",
             "batches",
             "counters",
             "group_totals",

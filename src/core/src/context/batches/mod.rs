@@ -45,7 +45,7 @@ pub use self::descendants::DisplacedJob;
 pub use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
     context::ApplyContext,
-    migrate::replay::batch_members::InheritedPlaces,
+    migrate::replay::implicit_batches::by_spec::InheritedPlaces,
     query::group_names::{NamedGroup, Submitters},
     rows::{
         batches::{Batch, BatchId, BatchRole, Lineage, Membership, SHARED_OWNER},

@@ -1,7 +1,6 @@
 //! The behavior of feature levels that are only replayed. [Never correct it](super).
 
 pub mod archive;
-pub mod batch_members;
 pub mod cardinality;
 pub mod claim;
 pub mod counters;
