@@ -8,7 +8,7 @@ use raftq_types::{
     feature_level::FeatureLevel,
     id_bitmap,
     ids::JobId,
-    job::Spec,
+    job::{KeyLabel, Spec},
     limits::RETENTION_CHUNK,
 };
 
@@ -32,9 +32,11 @@ fn index_after_random_logs_matches_scan() {
 #[test]
 fn index_after_each_transition_matches_scan() {
     let mut replica = Replica::new();
-    let id = replica.submit(named("first"));
-    let live = replica.submit(named("first"));
-    let edited = Spec { queue: "other".into(), ..named("second") };
+    let key = KeyLabel { name: "first".into(), group: "sweep".into(), directory: None, sender: None };
+    let id = replica.submit(member("first", 1));
+    let live = replica.submit(Spec { key: Some(Arc::new(key)), ..member("first", 1 + SearchTerm::INDEXES_PER_TERM) });
+    let outsider = replica.submit(Spec { index: Some(1), ..spec() });
+    let edited = Spec { queue: "other".into(), ..member("second", 1) };
     let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(edited))), read_at: None });
     let commands = [
         cancel(vec![id]),
@@ -45,7 +47,7 @@ fn index_after_each_transition_matches_scan() {
         Command::Requeue { ids: vec![id] },
         cancel(vec![id]),
         Command::Archive { ids: vec![id] },
-        Command::Delete { ids: vec![id, live] },
+        Command::Delete { ids: vec![id, live, outsider] },
     ];
 
     for command in commands {
@@ -105,6 +107,10 @@ fn named(name: &str) -> Spec {
     Spec { name: Some(name.into()), ..spec() }
 }
 
+fn member(name: &str, index: i64) -> Spec {
+    Spec { groups: ["sweep".into()].into(), index: Some(index), ..named(name) }
+}
+
 fn cancel(ids: Vec<JobId>) -> Command {
     Command::Cancel { ids, how: CancelHow::Waiting, reason: None }
 }
@@ -114,8 +120,14 @@ fn check_index(replica: &Replica) {
     assert!(replica.state.is_search_index_complete());
     let mut expected: BTreeMap<(SearchTerm, u64), u64> = BTreeMap::new();
     for job in replica.all_jobs() {
-        let name = replica.spec(job.id).expect("the job exists").name.as_deref();
+        let spec = replica.spec(job.id).expect("the job exists");
+        let name = spec.name.as_deref();
         let mut terms: Vec<SearchTerm> = name.map(|name| SearchTerm::Name(name.into())).into_iter().collect();
+        if !spec.groups.is_empty() && (spec.index.is_some() || spec.key.is_some()) {
+            terms.push(SearchTerm::labeled());
+            terms.extend(spec.index.map(SearchTerm::index));
+            terms.extend(spec.key.as_ref().map(|key| SearchTerm::key(&key.name)));
+        }
         if job.status().is_final() {
             terms.push(SearchTerm::Queue(job.shape.queue.clone()));
             let status = job.status();

@@ -13,7 +13,7 @@ use crate::rows::{JobSpan, RowChanges, RowReader, keys};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum SearchTerm {
     /// Live, finished and archived jobs with this name. Names are indexed at submission, because a finish would have to
-    /// read the spec. The labels of a group's members start with a control character, which no name has.
+    /// read the spec.
     Name(Arc<str>),
     /// Finished and archived jobs in this queue.
     Queue(Arc<str>),
@@ -21,6 +21,8 @@ pub enum SearchTerm {
     Finished(Status),
     /// Archived jobs with this status.
     Archived(Status),
+    /// The members of groups with an [index](Self::index) or a [key](Self::key). Requires feature level 16.
+    Label(Arc<str>),
 }
 
 /// The lowest term.
@@ -36,17 +38,17 @@ impl SearchTerm {
 
     /// Returns the term of the group members that have this index, or a neighboring one.
     pub fn index(index: i64) -> Self {
-        Self::Name(format!("\u{1}i{}", index.div_euclid(Self::INDEXES_PER_TERM)).into())
+        Self::Label(format!("i{}", index.div_euclid(Self::INDEXES_PER_TERM)).into())
     }
 
     /// Returns the term of the group members that have this key.
     pub fn key(key: &str) -> Self {
-        Self::Name(format!("\u{1}k{key}").into())
+        Self::Label(format!("k{key}").into())
     }
 
     /// Returns the term of the jobs that got labels at their submission. Jobs before the first of them can lack theirs.
     pub fn labeled() -> Self {
-        Self::Name("\u{1}".into())
+        Self::Label(Arc::default())
     }
 
     /// Returns the terms by which a job can be found among the members of its groups.

@@ -49,9 +49,10 @@ impl Successor for SearchTerm {
         match self {
             Self::Name(name) => name.successor().map(Self::Name),
             Self::Queue(queue) => queue.successor().map(Self::Queue),
+            Self::Label(label) => label.successor().map(Self::Label),
             Self::Finished(_) | Self::Archived(_) => {
                 let terms = Status::ALL.map(Self::Finished).into_iter().chain(Status::ALL.map(Self::Archived));
-                terms.filter(|term| term > self).min()
+                terms.chain([Self::Label(Arc::default())]).filter(|term| term > self).min()
             }
         }
     }

@@ -52,9 +52,9 @@ impl FinishCache {
             self.last_finish_time = last_written.cloned();
         }
 
-        // Names sort first. They are excluded, so that a submission does not evict the rows of finishes.
-        let after_names = changes.rows.range(RowKey::Search(SearchTerm::Queue(Arc::default()), 0)..);
-        let mut written = after_names.take_while(|(key, _)| matches!(key, RowKey::Search(..))).peekable();
+        // Names sort first, and labels last. Both are excluded, so that a submission does not evict the rows of finishes.
+        let [first, end] = [SearchTerm::Queue, SearchTerm::Label].map(|term| RowKey::Search(term(Arc::default()), 0));
+        let mut written = changes.rows.range(first..end).peekable();
         if written.peek().is_some() {
             self.search_rows.clear();
             self.search_rows.extend(written.take(SEARCH_ROWS_MAX).map(|(key, row)| (key.clone(), row.clone())));
@@ -97,6 +97,7 @@ mod tests {
             SearchTerm::Queue("a".into()),
             SearchTerm::Finished(Status::Success),
             SearchTerm::Archived(Status::Success),
+            SearchTerm::labeled(),
         ];
 
         let mut keys = Vec::new();

@@ -334,6 +334,7 @@ impl KeyPart for SearchTerm {
             Self::Queue(queue) => key.byte(1).text(queue),
             Self::Finished(status) => key.byte(2).byte(*status as u8),
             Self::Archived(status) => key.byte(3).byte(*status as u8),
+            Self::Label(label) => key.byte(4).text(label),
         }
     }
 
@@ -344,6 +345,7 @@ impl KeyPart for SearchTerm {
             1 => Self::Queue(key.text()?.into()),
             2 => Self::Finished(status(key.byte()?)?),
             3 => Self::Archived(status(key.byte()?)?),
+            4 => Self::Label(key.text()?.into()),
             _ => return None,
         })
     }
@@ -465,6 +467,7 @@ mod tests {
         let texts = [SearchTerm::Name("a".into()), SearchTerm::Name("ab".into()), SearchTerm::Queue("a".into())];
         let terms = texts.into_iter().chain(Status::ALL.map(SearchTerm::Finished));
         let terms = terms.chain(Status::ALL.map(SearchTerm::Archived));
+        let terms = terms.chain([SearchTerm::labeled(), SearchTerm::index(0), SearchTerm::key("a")]);
         let mut keys: Vec<_> = terms.flat_map(|term| [1, 256].map(|span| RowKey::Search(term.clone(), span))).collect();
 
         keys.sort();
