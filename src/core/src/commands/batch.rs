@@ -29,17 +29,8 @@ pub fn start(
     if let Some(refusal) = limits::check_name("name", group).err().or_else(|| context.state.drain.refusal()) {
         return CommandResponse::Refused(refusal);
     }
-    if !context.declare_run_batch(group, sender) && (!only_for_run || lacks_batch(context, group)) {
-        context.declare_batch(group);
-    }
+    context.batches().start(group, sender, only_for_run);
     CommandResponse::Done
-}
-
-fn lacks_batch(context: &ApplyContext, group: &Arc<str>) -> bool {
-    let owner = context.state.batch_owner(Some(&context.principal));
-    context.state.rules().groups_must_exist
-        && context.state.batch_by_hand(context.rows, group, owner).is_none_or(|batch| batch.is_reset)
-        && context.state.group_totals(context.rows, group).is_none()
 }
 
 /// Lets the next member start a new batch once no member is live.
@@ -47,7 +38,7 @@ pub fn end(context: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
     if let Err(refusal) = limits::check_name("name", group) {
         return CommandResponse::Refused(refusal);
     }
-    if !context.end_batches(group) {
+    if !context.batches().end(group) {
         return CommandResponse::Refused(StateCause::NoBatch { group: (&**group).into() }.into());
     }
     CommandResponse::Done
@@ -71,14 +62,14 @@ pub fn replace(
             .map(|replacement| run_job_unit(context, |context| replace_one(context, group, sender, *replacement)));
         let response = CommandResponse::Jobs(results.collect());
 
-        context.recheck_outdated_callbacks(group);
+        context.batches().recheck_outdated_callbacks(group);
         response
     })
 }
 
 /// Lets some descendants follow their parent, and cancels those that have left. Returns false if there is no such work.
 pub fn move_next_descendants(context: &mut ApplyContext) -> bool {
-    let Some(removed) = context.move_next_descendants() else { return false };
+    let Some(removed) = context.batches().move_next_descendants() else { return false };
     for job in removed {
         context.run_unit(|context| match job {
             DisplacedJob::Descendant(id) => cancel_descendant(context, id),
@@ -109,13 +100,13 @@ fn replace_one(
 ) -> Result<JobBrief, Refusal> {
     let MemberReplacement { old, new } = replacement;
     if let Some(is_change) =
-        sender.filter(|_| new.is_none()).and_then(|sender| context.prune_from_earlier_run(old, sender))
+        sender.filter(|_| new.is_none()).and_then(|sender| context.batches().prune_from_earlier_run(old, sender))
     {
         cancel::stop(context, old, REMOVED_REASON);
         return Ok(context.brief(old, is_change));
     }
 
-    let was_current = context.replace_member(group, replacement)?;
+    let was_current = context.batches().replace_member(group, replacement)?;
     if was_current {
         context.hand_over_steps(old);
         cancel_if_unneeded(context, old);
@@ -145,6 +136,6 @@ fn recheck_failure_limit(context: &mut ApplyContext, id: JobId) {
     let is_halted = |job: &Job| job.policy.max_fails.is_some() && job.is_on_hold() && !job.had_leases();
     if context.live_job(id).is_some_and(is_halted) && context.can_change(id) && requeue::requeue_suspended(context, id)
     {
-        context.note_arrival(id);
+        context.batches().note_arrival(id);
     }
 }

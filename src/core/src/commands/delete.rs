@@ -214,7 +214,7 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
         }
     }
 
-    context.delete_from_batches(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
+    context.batches().delete_jobs(&ids, jobs.iter().filter(|job| job.extras().waits).map(|job| job.id));
     context.unlist_not_plain(&ids);
     context.state.changes.drop_jobs(&ids);
 }
@@ -222,7 +222,7 @@ fn remove_rows(context: &mut ApplyContext, jobs: &[&Job]) {
 fn remove_live(context: &mut ApplyContext, job: &Job) {
     context.state.indexes.remove(job);
     context.state.dependencies.uncount(job);
-    context.finish_in_batches(job, if job.has_failed() { Status::Error } else { Status::Canceled });
+    context.batches().finish_job(job, if job.has_failed() { Status::Error } else { Status::Canceled });
     context.state.dependencies.remove(job.id);
     context.state.dependencies.groups.leave(job.id);
     context.state.shared.release(job);

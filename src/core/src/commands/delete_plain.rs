@@ -26,7 +26,7 @@ pub fn delete_among(context: &mut ApplyContext, place: FinishedPlace, plain: &[(
     }
     let ids: Vec<JobId> =
         spans.iter().flat_map(|(span, ends)| unindex_span(context, place, *span, ends).ids()).collect();
-    context.delete_from_batches(&ids, []);
+    context.batches().delete_jobs(&ids, []);
     context.state.changes.drop_jobs(&ids);
     ids
 }

@@ -249,7 +249,7 @@ fn update_name_and_groups(context: &mut ApplyContext, id: JobId, old: &Spec, new
     }
 
     context.restart_idle_groups(new.groups.difference(&old.groups));
-    context.change_batches(id, old, new);
+    context.batches().edit_job(id, old, new);
     context.leave_groups(id);
     context.join_groups(id, &new.groups);
 }

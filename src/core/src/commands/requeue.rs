@@ -235,10 +235,7 @@ fn requeue_live(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<
         context.record_current_inputs(id, &deps);
         context.replace_dependencies(id, deps);
     }
-    if context.state.live[&id].awaits_retry() {
-        context.note_arrival(id);
-    }
-    context.rejoin_batches_if_superseded(id);
+    context.batches().requeue_job(id);
 
     context.change(target, |job, writer| {
         // Only a retry requests the work again. Lifting a hold must not run a job that has gone stale.

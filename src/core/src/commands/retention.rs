@@ -194,7 +194,7 @@ pub fn spare_needed_jobs(context: &mut ApplyContext, finished: Vec<FinishedJob>)
 
 /// Archives the jobs whose results a live job can still read, or whose IDs still name a workflow. Returns the others.
 pub fn spare_inputs(context: &mut ApplyContext, finished: Vec<FinishedJob>) -> Vec<FinishedJob> {
-    let readers = context.readers_of(finished.iter().map(|ended| ended.job.id).collect());
+    let readers = context.batches().readers_of(finished.iter().map(|ended| ended.job.id).collect());
     let mut others = Vec::with_capacity(finished.len());
     for ended in finished {
         let id = ended.job.id;

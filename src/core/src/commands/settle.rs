@@ -15,7 +15,7 @@ pub fn settle(context: &mut ApplyContext) {
     }
 
     // This cannot be left to a later entry, so the request pays for it and later requests wait instead.
-    context.recheck_callbacks();
+    context.batches().recheck_callbacks();
 
     // Earlier changes decide the consequences, so the token of the current request must not restrict them.
     let rights = context.rights.take();

@@ -201,7 +201,7 @@ impl ApplyContext<'_> {
 
         // The job's batch may have reached its failure limit while the job was running.
         if change.ended_lease.is_some() {
-            self.note_arrival(change.id);
+            self.batches().note_arrival(change.id);
         }
     }
 

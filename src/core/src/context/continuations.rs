@@ -90,6 +90,10 @@ impl ApplyContext<'_> {
             }
         }
     }
+
+    pub fn first_of_chain(&self, id: JobId) -> Option<JobId> {
+        self.find_unchecked(id).map(|found| found.job().first_of_chain())
+    }
 }
 
 /// Returns the outcome of a finished job that has no continuation to follow. If it had one, that job was deleted.

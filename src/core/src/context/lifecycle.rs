@@ -88,15 +88,15 @@ impl ApplyContext<'_> {
 
         // The totals and indexes know the job by its final status, so it must leave them before the edit.
         spec.groups.iter().for_each(|group| self.uncount_finished(group, &[&job]));
-        self.bind_batches(id, &spec, &dependencies);
-        self.revive_in_batches(&job, &spec);
+        self.batches().bind(id, &spec, &dependencies);
+        self.batches().revive_job(&job, &spec);
         self.remove_from_finished_indexes(&job);
         self.delete_finished_rows(&job);
         job.archived = false;
 
         if !dependencies.is_empty() {
             self.store_dependencies(id, dependencies);
-            self.note_waiting_again(id);
+            self.batches().note_waiting_again(id);
         } else if job.extras().waits {
             // No dependencies remain. Delete the row, or a restart would load the old dependencies.
             self.state.changes.delete(keys::Dependencies(id));
@@ -114,11 +114,11 @@ impl ApplyContext<'_> {
     /// Replaces a live job's dependencies and their recorded outcomes.
     pub fn replace_dependencies(&mut self, id: JobId, dependencies: Box<[Dependency]>) {
         let spec = self.spec(id).expect("a live job has a spec");
-        self.bind_batches(id, &spec, &dependencies);
+        self.batches().bind(id, &spec, &dependencies);
 
         self.state.dependencies.remove(id);
         self.store_dependencies(id, dependencies);
-        self.note_waiting_again(id);
+        self.batches().note_waiting_again(id);
         self.await_groups(id);
     }
 
@@ -159,7 +159,7 @@ impl ApplyContext<'_> {
         state.live.insert(id, job);
 
         if has_failure_limit {
-            self.note_arrival(id);
+            self.batches().note_arrival(id);
         }
         self.announce(status_change);
     }
@@ -210,7 +210,7 @@ impl ApplyContext<'_> {
         // Memory knows the groups and batches of live jobs only, so count the outcome before the job leaves them.
         let groups: Vec<Arc<str>> = self.state.dependencies.groups.groups_of(id).cloned().collect();
         groups.iter().for_each(|group| self.count_finished(group, &job));
-        self.finish_in_batches(&job, status);
+        self.batches().finish_job(&job, status);
         if job.extras().replaced_by.or(job.extras().superseded_by).is_some() {
             self.hand_over_dependents(id);
         }
@@ -247,7 +247,7 @@ impl ApplyContext<'_> {
 
         // A failed job stays live so that a user can retry it, but the jobs that wait for its failure proceed now.
         if reports_failure {
-            self.hand_over_batches(id);
+            self.batches().pass_to_successor(id);
             if self.state.live[&id].extras().superseded_by.is_some() {
                 self.hand_over_dependents(id);
             }

@@ -28,6 +28,7 @@ pub mod plain_jobs;
 mod queue_retention;
 mod resolve_dependencies;
 mod retained_children;
+mod retained_inputs;
 mod run_history;
 mod search_index;
 mod shared_results;
@@ -54,7 +55,7 @@ use raftq_types::{
 use crate::{
     context::{
         authorized_job::FoundJob,
-        batches::BatchContext,
+        batches::BatchScope,
         budget::Budget,
         permissions::RequestPermissions,
         view::{NOTHING_PREDICTED, RequestView},
@@ -80,9 +81,7 @@ pub struct ApplyContext<'a> {
     pub legacy_counters: EntryCounters,
     /// The template of the last created job, which the next job can usually reuse.
     pub last_template: Option<Arc<JobTemplate>>,
-    pub batches: BatchContext,
-    /// The jobs that have begun to wait again since the last [`crate::commands::settle`].
-    waiting_again: Vec<JobId>,
+    batch_scope: BatchScope,
     /// The job that is finishing with a failure whose hook has already run.
     reported_failure: Option<JobId>,
     effects: Vec<Effect>,
@@ -115,8 +114,7 @@ impl<'a> ApplyContext<'a> {
             budget: Budget::new(entry),
             legacy_counters: EntryCounters::default(),
             last_template: None,
-            batches: BatchContext::default(),
-            waiting_again: Vec::new(),
+            batch_scope: BatchScope::default(),
             reported_failure: None,
             effects: Vec::new(),
             activity: Vec::new(),
@@ -125,7 +123,7 @@ impl<'a> ApplyContext<'a> {
 
         context.handle_leader_change(previous.leader_term);
         context.begin_upgrade_if_due();
-        context.adopt_live_groups();
+        context.batches().adopt_live_groups();
         context
     }
 

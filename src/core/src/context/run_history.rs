@@ -120,7 +120,8 @@ impl ApplyContext<'_> {
             };
             // The schedule's own job has its own notification.
             let is_own_job = || self.state.rules().explicit_batches && self.follow_continuations(run.job) == job;
-            if is_own_job() || self.state.rules().runs_own_jobs && self.ignores_failure(membership.batch, job) {
+            let batch = membership.batch;
+            if is_own_job() || self.state.rules().runs_own_jobs && self.batches().ignores_failure(batch, job) {
                 continue;
             }
 
@@ -162,7 +163,7 @@ impl ApplyContext<'_> {
         history.unknown_through = history.unknown_through.max(slot);
         history.recent.retain(|(_, other)| *other != job);
         self.delete_run(name, job);
-        self.retire_run_batches(job);
+        self.batches().retire_run_batches(job);
     }
 
     fn delete_discarded_runs(&mut self, limit: usize) {

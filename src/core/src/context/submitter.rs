@@ -1,8 +1,10 @@
 //! Authorizes child jobs as the user who submitted the parent, regardless of which worker runs the parent. Otherwise
 //! the user would gain access to all of the worker's queues, and could not see the children. Applies since feature
 //! level 5.
+//!
+//! Also decides whether a request may speak for a job, or change it.
 
-use raftq_types::access::AuthMode;
+use raftq_types::{access::AuthMode, ids::JobId, job::Job};
 
 use crate::context::{ApplyContext, observe, permissions::RequestPermissions};
 
@@ -27,5 +29,21 @@ impl ApplyContext<'_> {
             observe::report_child_denial(self, token, reason);
         }
         result
+    }
+
+    /// Returns whether the job is running, and the request could decide its outcome anyway. Otherwise, any user could
+    /// add a failure to another user's batch by naming one of its jobs.
+    pub(super) fn can_submit_for(&self, id: JobId) -> bool {
+        let holder = self.state.access.holders.get(&id);
+        let is_holder = holder.zip(self.token_user()).is_some_and(|(holder, user)| **holder == **user);
+        self.live_job(id).is_some_and(|job| job.lease().is_some() && (is_holder || self.can_change_job(job)))
+    }
+
+    pub(super) fn can_change_job(&self, job: &Job) -> bool {
+        self.has_queue_access(&job.shape.queue) && self.can_change(job.id)
+    }
+
+    pub(super) fn changeable_job(&self, id: JobId) -> Option<Job> {
+        self.find_unchecked(id).map(|found| found.job().clone()).filter(|job| self.can_change_job(job))
     }
 }

@@ -10,11 +10,14 @@ use std::sync::Arc;
 use raftq_types::{
     ids::JobId,
     job::{Dependency, Job, JobRef, Status},
+    workflow::Child,
 };
 
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob, continuations::final_status, view::RequestView},
-    rows::{SubmittedSpec, keys},
+    query::waiters::Waiters,
+    rows::{FinishedPlace, SubmittedSpec, keys},
+    state::workflows::ChildSlot,
 };
 
 impl RequestView<'_> {
@@ -109,7 +112,7 @@ impl ApplyContext<'_> {
         }
 
         self.state.dependencies.replace_targets(&mut self.state.changes, dependent, deps);
-        self.note_waiting_again(dependent);
+        self.batches().note_waiting_again(dependent);
         self.rename_inputs(dependent, |context, op, id| {
             let is_old = || id == old || (id < old && context.follow_continuations(id) == old);
             (moved_ops.contains(&op) && is_old()).then_some(new)
@@ -141,6 +144,65 @@ impl ApplyContext<'_> {
         if has_changed {
             self.put_spec(id, spec, submitted_at);
         }
+    }
+
+    /// Returns the job that holds this job's place by now, or `None` if there is no successor or one was deleted.
+    pub fn current_job(&self, job: &Job) -> Option<JobId> {
+        self.state.current_job(self.rows, job)
+    }
+
+    /// Moves the steps that wait for a live job to its successor. If the budget runs out, the other steps keep waiting
+    /// for the job, and follow the successor unless the job succeeds.
+    pub fn hand_over_steps(&mut self, id: JobId) {
+        if self.live_job(id).is_none_or(|job| job.extras().place_taken_by.is_none()) {
+            return;
+        }
+        let slots: Vec<ChildSlot> = self.state.waits.slots_of(id).collect();
+        for slot in slots {
+            if !self.has_budget() {
+                return;
+            }
+            self.follow_successor(slot);
+        }
+    }
+
+    /// Makes a step wait for the successor of a child that has ended. Returns false if the step must receive the
+    /// child's own outcome.
+    pub(super) fn follow_successor(&mut self, slot: ChildSlot) -> bool {
+        if !self.state.rules().successors_take_places {
+            return false;
+        }
+        let (step, _) = slot;
+        let successor =
+            self.find_unchecked(self.state.waits.child(slot).id).and_then(|found| self.current_job(found.job()));
+        let Some(successor) = successor.filter(|successor| self.can_await(step.job, *successor)) else { return false };
+        // Someone else submitted the successor, so it is neither canceled nor retried with the parent.
+        self.replace_child(slot, Child { id: successor, is_owned: false });
+        true
+    }
+
+    /// Returns whether the parent's submitter can see job `id`, and waiting for that job would not create a cycle.
+    pub(super) fn can_await(&mut self, parent: JobId, id: JobId) -> bool {
+        let can_wait = self.state.dependencies.has_pending(id) || self.state.waits.of_job(id).next().is_some();
+        if can_wait && Waiters::of(self.state, parent).jobs.contains(&id) {
+            return false;
+        }
+        let submitter = self.spec(parent).and_then(|spec| spec.submitted_by.clone());
+        self.with_permissions_of(submitter.as_deref(), |context| context.view().is_visible(id))
+    }
+
+    /// Only a newer job is recorded, so that a chain of successors has no cycle.
+    pub(super) fn record_successor(&mut self, id: JobId, successor: JobId) {
+        if successor <= id {
+            return;
+        }
+        if self.live_job(id).is_some() {
+            self.change_silently(AuthorizedJob::system(id), |job, _| job.extras_mut().place_taken_by = Some(successor));
+        } else if let Some(mut ended) = self.finished_row(id) {
+            ended.job.extras_mut().place_taken_by = Some(successor);
+            self.state.changes.put(FinishedPlace::of(&ended.job).key_of(id), ended);
+        }
+        self.hand_over_dependents(id);
     }
 }
 

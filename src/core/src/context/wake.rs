@@ -16,7 +16,7 @@ use crate::{
 /// Wakes the dependents of finished jobs, up to the entry's remaining budget.
 pub fn dependents(context: &mut ApplyContext) {
     context.hold_failed_groups();
-    context.halt_batches();
+    context.batches().enforce_failure_limits();
 
     loop {
         while context.can_wake()
@@ -24,7 +24,7 @@ pub fn dependents(context: &mut ApplyContext) {
         {
             context.count_wake();
             wake(context, dependent);
-            context.halt_batches();
+            context.batches().enforce_failure_limits();
         }
 
         // The list of changed groups is not stored, so it must be emptied regardless of the budget.
@@ -57,7 +57,7 @@ fn resolve_next(context: &mut ApplyContext) -> Option<JobId> {
     }
 
     let Some((group, dependent)) = state.dependencies.groups.first_ready() else {
-        return context.resolve_next_callback();
+        return context.batches().resolve_next_callback();
     };
     // Since feature level 12, these dependencies have no status and ignore the outcome.
     let outcome = state.legacy_group(context.rows, &group, |_| true).counts.worst_status();

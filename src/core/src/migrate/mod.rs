@@ -12,6 +12,9 @@
 //! | [`rows`] | Converters for the rows of those levels | At every level, until the old rows are gone |
 //!
 //! A difference of a line or two stays in the command itself, behind a check of its rule.
+//!
+//! `replay/implicit_batches/` and `rows/batches.rs` are declared in [`crate::context::batches`], whose private methods they
+//! use.
 
 pub mod replay;
 pub mod rows;

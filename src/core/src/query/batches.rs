@@ -214,11 +214,15 @@ impl State {
     }
 
     pub(crate) fn membership(&self, rows: &dyn RowReader, id: JobId, batch: BatchId) -> Option<Membership> {
-        let memberships = match self.job(id) {
+        self.places_of(rows, id).into_iter().find(|membership| membership.batch == batch)
+    }
+
+    /// Returns the memberships of a live or finished job.
+    pub(crate) fn places_of(&self, rows: &dyn RowReader, id: JobId) -> Vec<Membership> {
+        match self.job(id) {
             Some(_) => self.dependencies.batches.memberships(id),
-            None => self.changes.read(rows, keys::Memberships(id))?,
-        };
-        memberships.into_iter().find(|membership| membership.batch == batch)
+            None => self.changes.read(rows, keys::Memberships(id)).unwrap_or_default(),
+        }
     }
 
     /// Returns the current members among the next `limit` jobs of the group and its guests, and whether no job follows.

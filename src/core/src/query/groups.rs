@@ -124,26 +124,6 @@ impl State {
         summary
     }
 
-    /// Summarizes a group that has no batch, because it was last used before feature level 12.
-    pub(crate) fn legacy_group(
-        &self,
-        rows: &dyn RowReader,
-        name: &str,
-        in_scope: impl Fn(&str) -> bool,
-    ) -> GroupSummary {
-        let mut summary = GroupSummary::default();
-        let live = self.dependencies.groups.live_counts(name);
-        live.filter(|(queue, _)| in_scope(queue)).for_each(|(_, counts)| summary.counts.add_live(counts));
-        if let Some(totals) = self.group_totals(rows, &name.into()) {
-            for (_, ends) in totals.by_queue.iter().filter(|(queue, _)| in_scope(queue)) {
-                summary.counts.add_finished(ends);
-                summary.started_at = totals.started_at;
-                summary.last_finished_at = Some(totals.last_finished_at);
-            }
-        }
-        summary
-    }
-
     /// Returns the first `limit` groups whose names sort after `after`.
     pub fn group_names(&self, rows: &dyn RowReader, after: &str, limit: usize) -> Vec<Arc<str>> {
         let batches = self.changes.scan_from(rows, keys::CurrentBatch(after.into(), Arc::default()));

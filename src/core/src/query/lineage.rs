@@ -75,10 +75,7 @@ impl State {
             return true;
         }
 
-        let memberships = match self.job(id) {
-            Some(_) => self.dependencies.batches.memberships(id),
-            None => self.changes.read(rows, keys::Memberships(id)).unwrap_or_default(),
-        };
+        let memberships = self.places_of(rows, id);
         let is_current =
             |membership: &Membership| membership.is_counted() && !self.batch(rows, membership.batch).is_replaced;
         memberships.iter().any(|membership| membership.standing == Standing::Replaced)

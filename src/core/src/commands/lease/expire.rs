@@ -63,7 +63,7 @@ fn run_due_work(context: &mut ApplyContext, wall_clock: WallClockTrust) {
                 queue_retention::apply_policies(context);
                 retention::apply_policy(context, chunk);
             });
-            context.expire_batches();
+            context.batches().expire();
         });
     }
     context.run_background_task(BackgroundTask::SubmitDeferredChildren, deferred_children::submit_next);

@@ -152,7 +152,7 @@ fn follows_constrained_job(context: &ApplyContext, queues: &[Arc<str>], next: Ra
 /// Claims a job that the request specifies by ID.
 fn claim_by_id(context: &mut ApplyContext, claim_context: &mut ClaimContext, id: JobId) -> Result<ClaimGrant, Refusal> {
     orphans::cancel_if_due(context, id);
-    context.hold_if_due(id);
+    context.batches().hold_if_due(id);
     context.move_if_due(id);
     start_deadline::expire_if_due(context, id);
     let job = context.find_authorized(id)?.require_waiting()?;

@@ -100,7 +100,7 @@ impl<'a> ClaimContext<'a> {
     /// Applies the job's postponed cancellation, hold, change of inputs or expiry, and returns whether that withdrew it.
     pub fn withdraw_if_due(&mut self, context: &mut ApplyContext, id: JobId) -> bool {
         let is_withdrawn = orphans::cancel_if_due(context, id)
-            || context.hold_if_due(id)
+            || context.batches().hold_if_due(id)
             || context.move_if_due(id)
             || start_deadline::expire_if_due(context, id);
         self.has_withdrawn_jobs |= is_withdrawn;

@@ -7,16 +7,14 @@ use std::{
 };
 
 use raftq_types::{
-    ids::JobId,
-    job::{OnConflict, Origin, Spec, Status, dependency::group_dependencies},
+    job::{OnConflict, Origin, Spec, dependency::group_dependencies},
     refusal::{Refusal, StateCause},
 };
 
 use super::plan::{JobPlan, JobPlans};
 use crate::{
     context::{ApplyContext, batches::is_callback_of},
-    query::revisions,
-    rows::batches::{Batch, BatchId, Lineage, Membership},
+    rows::batches::{Batch, BatchId, Lineage},
 };
 
 /// Follows a submission's lines in order, because a callback also receives the earlier lines of its own request.
@@ -58,7 +56,7 @@ pub fn record_unkeyed_jobs(context: &mut ApplyContext, plans: &JobPlans, default
     let mut lines = Lines::new(context, default_policy);
     plans.iter().flatten().for_each(|plan| lines.add(plan));
     for id in lines.extended {
-        context.save_batch(Batch { is_ambiguous: true, ..context.batch(id) });
+        context.batches().mark_ambiguous(id);
     }
 }
 
@@ -89,7 +87,7 @@ impl<'a, 's> Lines<'a, 's> {
 
     fn awaited_batches(&mut self, spec: &Spec, group: &Arc<str>) -> Vec<Batch> {
         let ApplyContext { state, rows, .. } = self.context;
-        let owner = self.context.owner_of(spec);
+        let owner = self.context.batch_queries().owner_of(spec);
         if let Some(batch) = self.joined.get(&(group.clone(), owner.clone())) {
             return Vec::from_iter(batch.clone());
         }
@@ -114,7 +112,8 @@ impl<'a, 's> Lines<'a, 's> {
         }
 
         let context = self.context;
-        let owner = context.owner_of(spec);
+        let owner = context.batch_queries().owner_of(spec);
+        let policy = spec.on_conflict.unwrap_or(self.default_policy);
         let lineage = self.lineage(spec);
         let (run, is_keyed) =
             (lineage.run.as_ref().map(|run| run.job), spec.revision.is_some() || lineage.owner.is_some());
@@ -128,7 +127,7 @@ impl<'a, 's> Lines<'a, 's> {
             if let Some(batch) = batch.as_ref().filter(|batch| batch.has_had_callback() && !batch.is_ambiguous)
                 && !is_keyed
                 && !self.extended.contains(&batch.id)
-                && !continues_work(context, batch, spec, found, spec.on_conflict.unwrap_or(self.default_policy))
+                && !context.batch_queries().continues_work(batch, spec, found, policy)
             {
                 self.extended.insert(batch.id);
             }
@@ -144,36 +143,4 @@ impl<'a, 's> Lines<'a, 's> {
         });
         lineage
     }
-}
-
-/// Returns whether a line is or replaces a member, descends from one, or waits for the batch's callback. `found` is the
-/// job that its unique key has found.
-fn continues_work(
-    context: &ApplyContext,
-    batch: &Batch,
-    spec: &Spec,
-    found: Option<JobId>,
-    policy: OnConflict,
-) -> bool {
-    let state = &*context.state;
-    let is_member = |id: JobId| state.membership(context.rows, id, batch.id).is_some_and(Membership::is_counted);
-    if let Some(id) = found {
-        return is_member(id);
-    }
-
-    // A member that has succeeded has released its key, unless the submission would have skipped it.
-    let replaces_member = spec.unique.as_ref().is_some_and(|key| {
-        let has_key = |id: &JobId| {
-            policy == OnConflict::SkipSucceeded
-                || context.finished_job(*id).is_some_and(|job| job.status() != Status::Success)
-        };
-        let finished = revisions::last_finished(&state.changes, context.rows, key).filter(has_key);
-        state.job_with_unique_key(key).into_iter().chain(finished).any(is_member)
-            || context.failures_with_key(&batch.group, key).iter().any(|(_, place)| place.batch == batch.id)
-    });
-
-    let is_in_group = |membership: &Membership| context.batch(membership.batch).group == batch.group;
-    replaces_member
-        || context.inherit_from_parent(spec, spec.origin).iter().any(is_in_group)
-        || context.follows_callback(batch.id, spec)
 }

@@ -132,7 +132,7 @@ pub fn create_successor(
 fn supersede(context: &mut ApplyContext, id: JobId, successor: JobId) {
     if context.live_job(id).is_some() {
         context.change(AuthorizedJob::system(id), |job, _| job.extras_mut().superseded_by = Some(successor));
-        context.hand_over_batches(id);
+        context.batches().pass_to_successor(id);
         context.hand_over_dependents(id);
     }
 }

@@ -44,7 +44,7 @@ pub fn defer(context: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, ca
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &context.principal)).collect();
 
     context.state.deferred_children.insert(parent, op, &jobs);
-    context.reserve_for_deferred_children(parent);
+    context.batches().reserve_for_deferred_children(parent);
     context.state.changes.put(keys::DeferredChildren(parent, op), jobs);
     children
 }
@@ -99,7 +99,7 @@ pub fn submit_next(context: &mut ApplyContext) {
         context.with_parent(Parent::Deferred(parent), |context| {
             context.with_permissions_of(user.as_deref(), |context| submit_part(context, parent, op, &jobs));
         });
-        return context.release_deferred_children(parent);
+        return context.batches().release_deferred_children(parent);
     }
     if context.state.rules().deferred_children_submit_in_parts {
         return submit_part(context, parent, op, &jobs);

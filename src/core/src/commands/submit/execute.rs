@@ -40,7 +40,7 @@ pub fn execute_plans(context: &mut ApplyContext, plans: JobPlans, default_policy
             }
             JobPlan::Existing { spec, id } => {
                 merge_groups(context, &spec, id);
-                context.resume_callback(id, spec.origin);
+                context.batches().resume_callback(id, spec.origin);
                 conflict::resolve(context, id, &spec, spec.on_conflict.unwrap_or(default_policy))
             }
             JobPlan::Completed { spec, id } => {
@@ -64,7 +64,7 @@ pub fn execute_plans(context: &mut ApplyContext, plans: JobPlans, default_policy
 
     // A later job of the list may have started a new batch after a reset, which must include the entire list.
     for (id, spec) in &completed {
-        context.join_batches_by_key(*id, spec);
+        context.batches().join_by_key(*id, spec);
     }
     results
 }
@@ -90,15 +90,15 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
     context.last_template = Some(new_job.template);
 
     // A job can depend on its own group, so its dependencies are evaluated before it joins.
-    let memberships = context.prepare_batches(id, &spec, origin);
+    let memberships = context.batches().prepare_job(id, &spec, origin);
     let mut dependencies = predecessors.add_waits(context, evaluate_dependencies(context, id, &spec, origin));
     if new_job.is_replacement && spec.revision.is_none() {
         dependencies = Predecessors::still_running(context, &spec).add_waits(context, dependencies);
     }
 
     context.restart_idle_groups(&spec.groups);
-    context.bind_batches(id, &spec, &dependencies);
-    context.join_batches(id, &spec, origin, memberships);
+    context.batches().bind(id, &spec, &dependencies);
+    context.batches().add_job(id, &spec, origin, memberships);
     context.join_groups(id, &spec.groups);
     if !dependencies.is_empty() {
         job.extras_mut().waits = true;
@@ -166,13 +166,7 @@ fn merge_groups(context: &mut ApplyContext, spec: &Spec, id: JobId) {
             set_spec_size(context, id, spec_bytes);
         }
     }
-    context.share_job(id, spec);
-    context.adopt_descendant(id, spec);
-    context.join_batches_by_key(id, spec);
-    context.count_in_run(id, spec);
-    context.move_to_run(id, spec);
-    context.join_next_batches(id, spec);
-    context.reopen_batches(spec, spec.origin);
+    context.batches().add_found_job(id, spec);
 }
 
 /// Returns the spec of job `id` with the duplicate's key and directory, if the job has not recorded its own.

@@ -143,14 +143,13 @@ pub fn resubmit(
         return CommandResponse::Submitted(abort(plans));
     }
 
-    context.as_one_list(|context| {
-        context.continue_keyed_batches(jobs);
+    context.as_one_list(jobs, |context| {
         let replacements = update_or_replace(context, jobs, &plans, &lines, outdated);
         let results = execute_plans(context, plans, submission.default_policy);
         replacements.finish(context);
 
         let origin = jobs.iter().flatten().next().and_then(|spec| spec.origin);
-        context.postpone_earlier_callbacks(origin, results.iter().flatten().map(|job| job.id));
+        context.batches().postpone_earlier_callbacks(origin, results.iter().flatten().map(|job| job.id));
         CommandResponse::Submitted(results)
     })
 }

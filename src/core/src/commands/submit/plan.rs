@@ -207,7 +207,7 @@ impl<'a> BatchPlanner<'a, '_> {
 
         if let Some(holder) = holder.filter(|holder| conflict::holds_key(context, holder, spec, policy)) {
             self.check_same_work(holder, spec, policy)?;
-            context.check_batch_count(holder.id, spec)?;
+            context.batch_queries().check_batch_count(holder.id, spec)?;
             conflict::check(context, holder, spec, policy)?;
             self.plan_replacement(spec, None)?;
             return Ok(KeyStatus::Taken(JobPlan::Existing { spec: spec.clone(), id: holder.id }));
@@ -224,7 +224,7 @@ impl<'a> BatchPlanner<'a, '_> {
         let superseded = holder.filter(|holder| conflict::supersedes(context, holder, spec));
         if let Some(holder) = superseded {
             self.check_same_work(holder, spec, policy)?;
-            context.check_batch_count(holder.id, spec)?;
+            context.batch_queries().check_batch_count(holder.id, spec)?;
         }
 
         if policy == OnConflict::SkipSucceeded

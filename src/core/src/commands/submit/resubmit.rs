@@ -44,14 +44,14 @@ impl Replacements {
     /// needs its own job. A key that the user wrote stands for one job.
     pub fn add_line(&mut self, context: &mut ApplyContext, id: JobId, new: JobId, line: &Spec) {
         let derived = line.unique.as_ref().filter(|key| is_derived(key));
-        let Some(key) = derived.filter(|_| context.is_of_other_run(id, line)) else {
+        let Some(key) = derived.filter(|_| context.batches().is_of_other_run(id, line)) else {
             return self.add(context, id, new);
         };
 
         self.repetitions.push(new);
         let live: Vec<JobId> = context.state.indexes.jobs_with_unique_key(key).collect();
         for id in live {
-            if !context.is_of_other_run(id, line) {
+            if !context.batches().is_of_other_run(id, line) {
                 self.add(context, id, new);
             }
         }
@@ -69,7 +69,7 @@ fn replace(context: &mut ApplyContext, id: JobId, new: JobId) {
     if context.state.rules().dependencies_follow_repairs {
         forget_successes(context, new);
         if context.live_job(id).is_none() {
-            return context.pass_row_to(id, new);
+            return context.batches().pass_row_to(id, new);
         }
     }
 

@@ -35,8 +35,8 @@ pub fn is_up_to_date(context: &ApplyContext, job: &Job, spec: &Spec) -> bool {
     context
         .spec(job.id)
         .is_some_and(|stored| stored.revision == spec.revision && !files::is_outdated(job.id, &stored, spec))
-        && revisions::is_reusable(job, &context.places_of(job.id), context.state.rules())
-        && !context.is_outdated_for(job, spec.origin)
+        && revisions::is_reusable(job, &context.state.places_of(context.rows, job.id), context.state.rules())
+        && !context.batch_queries().is_outdated_for(job, spec.origin)
 }
 
 /// Returns the finished job that has done this revision's work. A live job with the key may still undo that work.
@@ -120,10 +120,10 @@ impl Predecessors {
         }
 
         if let Some(newest) = self.0.iter().max() {
-            context.pass_submitters_to(*newest, successor);
+            context.batches().pass_submitters_to(*newest, successor);
         }
         for id in self.0 {
-            context.pass_row_to(id, successor);
+            context.batches().pass_row_to(id, successor);
             context.hand_over_steps(id);
             cancel::stop(context, id, &resubmitted_list::replacement_reason(successor));
         }

@@ -200,7 +200,7 @@ fn extend_chain(context: &mut ApplyContext, id: JobId, successor: JobId) {
     }
 
     context.state.changes.put(keys::LatestContinuation(chain), successor.0);
-    context.pass_batches_to(id, successor);
+    context.batches().pass_to(id, successor);
     pass_on_identity(context, id, successor);
 }
 

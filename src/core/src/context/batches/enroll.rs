@@ -10,33 +10,46 @@ use raftq_types::{
     refusal::{ClusterLimit, Refusal, StateCause},
 };
 
-use super::join::{Arrival, arrival, awaits_group};
-use crate::{
-    context::ApplyContext,
-    rows::batches::{Batch, BatchId, BatchRole, Membership, Standing},
+use super::{
+    BatchQueries, Batches,
+    join::{Arrival, arrival, awaits_group},
 };
+use crate::rows::batches::{Batch, BatchId, BatchRole, Membership, Standing};
 
 /// How many of a finished job's newest batches are examined to find the previous run of a group.
 const RECENT_BATCHES: usize = 8;
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
+    /// Gives job `id`, which the unique key of a submitted spec has found, what a new job of that spec would have.
+    pub fn add_found_job(&mut self, id: JobId, submitted: &Spec) {
+        self.share_job(id, submitted);
+        self.adopt_descendant(id, submitted);
+        self.join_by_key(id, submitted);
+        self.count_in_run(id, submitted);
+        self.move_to_run(id, submitted);
+        self.join_next_batches(id, submitted);
+        self.reopen_batches(submitted, submitted.origin);
+    }
+
     /// Adds job `id`, which has the unique key of a submitted spec, to the submitter's batches in the groups of that
     /// spec. The job is a member there even if the submitter may not change its groups.
-    pub fn join_batches_by_key(&mut self, id: JobId, submitted: &Spec) {
-        if !self.state.rules().batches || submitted.groups.is_empty() {
+    pub fn join_by_key(&mut self, id: JobId, submitted: &Spec) {
+        if !self.rules.batches || submitted.groups.is_empty() {
             return;
         }
 
         self.enter_run(id, submitted, submitted.origin);
-        let stored = self.spec(id).expect("each job has a spec");
-        let user = submitted.submitted_by.as_deref().unwrap_or(&self.principal);
-        let owner: Arc<str> = self.state.batch_owner(Some(user)).into();
-        let exempt =
-            self.inherit_from_parent(submitted, None).into_iter().filter(|membership| !membership.is_counted());
+        let stored = self.context.spec(id).expect("each job has a spec");
+        let owner = self.queries().owner_of(submitted);
+        let exempt = self
+            .queries()
+            .inherit_from_parent(submitted, None)
+            .into_iter()
+            .filter(|membership| !membership.is_counted());
         let exempt: Vec<Arc<str>> = exempt.map(|membership| self.batch(membership.batch).group).collect();
 
         for group in submitted.groups.iter().filter(|group| !exempt.contains(group)) {
-            if self.state.rules().membership_defines_batches {
+            if self.rules.membership_defines_batches {
                 self.repair_failures(id, &stored, group);
             }
             self.enroll(id, &stored, group, &owner, arrival(&stored, group));
@@ -44,49 +57,16 @@ impl ApplyContext<'_> {
         self.leave_run();
     }
 
-    /// Checks that live job `id` can join the batches of a spec with its unique key. A finished job leaves its oldest
-    /// batch instead, but those of a live job still need its outcome.
-    pub fn check_batch_count(&self, id: JobId, submitted: &Spec) -> Result<(), Refusal> {
-        if !self.state.rules().membership_defines_batches || submitted.groups.is_empty() {
-            return Ok(());
-        }
-        if self.batch_memberships(id).len() < limits::INHERITED_BATCHES_MAX {
-            return Ok(());
-        }
-        if self.state.rules().resubmissions_reopen_batches && self.is_in_all_batches_of(id, submitted) {
-            return Ok(());
-        }
-        let max = limits::INHERITED_BATCHES_MAX as u64;
-        Err(StateCause::LimitReached { kind: ClusterLimit::BatchesOfJob, max }.into())
-    }
-
-    /// Returns whether live job `id` is known to count in every batch that the spec would join.
-    fn is_in_all_batches_of(&self, id: JobId, submitted: &Spec) -> bool {
-        // A submission from a job can join other batches than the current ones.
-        if submitted.origin.is_some() || self.batches.parent.is_some() {
-            return false;
-        }
-
-        let owner = self.owner_of(submitted);
-        let memberships = self.batch_memberships(id);
-        submitted.groups.iter().all(|group| {
-            let current = self.current_batch(group, &owner).map(|batch| batch.id);
-            memberships.iter().any(|membership| {
-                Some(membership.batch) == current && membership.is_counted() && membership.is_in_group()
-            })
-        })
-    }
-
     /// Makes an existing job a member of the owner's current batch.
-    pub fn enroll(&mut self, id: JobId, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) {
-        if !self.state.rules().membership_defines_batches {
+    pub(super) fn enroll(&mut self, id: JobId, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) {
+        if !self.rules.membership_defines_batches {
             return self.enroll_by_spec(id, spec, group, owner, arrival);
         }
 
         // A member of the current batch stays as it is, unless it has finished and that batch was reset and is over.
         let (finished, memberships) = self.read_member(id, spec, group);
         let in_batch = |batch: BatchId| memberships.iter().find(|membership| membership.batch == batch);
-        if let Some(batch) = self.current_batch(group, owner) {
+        if let Some(batch) = self.queries().current_batch(group, owner) {
             let is_abandoned = finished.is_some() && batch.is_reset && self.is_over(&batch, arrival);
             if !is_abandoned
                 && in_batch(batch.id).is_some_and(|membership| membership.is_counted() && membership.is_in_group())
@@ -114,13 +94,13 @@ impl ApplyContext<'_> {
     }
 
     fn has_successor_with_key(&self, id: JobId, spec: &Spec) -> bool {
-        let successor = self.find_unchecked(id).and_then(|found| self.current_job(found.job()));
-        let successor = successor.and_then(|successor| self.find_unchecked(successor));
+        let successor = self.context.find_unchecked(id).and_then(|found| self.context.current_job(found.job()));
+        let successor = successor.and_then(|successor| self.context.find_unchecked(successor));
         successor.is_some_and(|found| found.job().extras().unique == spec.unique)
     }
 
     /// Gives an existing job this place. If the job is already in the batch, the earlier of its two ranks applies.
-    pub fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
+    pub(super) fn take_place(&mut self, id: JobId, spec: &Spec, place: Membership) {
         let Batch { group, owner, .. } = self.batch(place.batch);
         let (finished, mut others) = self.read_member(id, spec, &group);
         let old = others
@@ -149,13 +129,13 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub fn place_live_job(&mut self, id: JobId, mut others: Vec<Membership>, new: Membership) {
+    pub(super) fn place_live_job(&mut self, id: JobId, mut others: Vec<Membership>, new: Membership) {
         others.push(new);
         self.set_memberships(id, &others);
         self.note_arrival(id);
         self.note_waiting_again(id);
-        if self.state.live[&id].has_failed() {
-            self.state.dependencies.batches.on_failure(id);
+        if self.context.state.live[&id].has_failed() {
+            self.index_mut().on_failure(id);
         }
     }
 
@@ -169,7 +149,7 @@ impl ApplyContext<'_> {
         }
         self.index_guests(job.id, &[], &[new]);
         self.record_outcome(job, job.status(), others, &[new]);
-        self.state.dependencies.batches.mark_due(new.batch);
+        self.index_mut().mark_due(new.batch);
     }
 
     /// Removes and returns the memberships that a finished job gives up to join another batch. A list can be
@@ -179,7 +159,7 @@ impl ApplyContext<'_> {
         let joined = self.batch(joined);
         let is_previous = |batch: Batch| {
             let is_older_run = batch.id < joined.id && batch.group == joined.group && batch.owner == joined.owner;
-            let is_still_current = self.state.rules().lists_own_batches && !batch.is_replaced;
+            let is_still_current = self.rules.lists_own_batches && !batch.is_replaced;
             is_older_run && !is_still_current && self.first_reader(batch.id, JobId(0)).is_none()
         };
 
@@ -204,33 +184,58 @@ impl ApplyContext<'_> {
         if awaits_group(spec, group) {
             return BatchRole::Callback;
         }
-        if self.state.rules().explicit_batches {
-            let mut members = others.iter().filter(|membership| membership.role == BatchRole::Member);
-            let is_current = |batch: Batch| batch.group == *group && !batch.is_replaced;
-            let is_first = spec.groups.contains(group) && !members.any(|member| is_current(self.batch(member.batch)));
-            return if is_first { BatchRole::Member } else { BatchRole::Guest };
+        if !self.rules.explicit_batches {
+            return self.role_among_users(spec, group, owner, others);
         }
 
-        let is_member_of = |batch: &Batch| {
-            // Two batches of one owner are never counted together.
-            let is_same_owner = self.state.rules().lists_own_batches && batch.owner == *owner;
-            !is_same_owner
-                && others.iter().any(|membership| membership.batch == batch.id && membership.role == BatchRole::Member)
-        };
-        if spec.groups.contains(group) && !self.state.current_batches(self.rows, group).iter().any(is_member_of) {
-            BatchRole::Member
-        } else {
-            BatchRole::Guest
-        }
+        let mut members = others.iter().filter(|membership| membership.role == BatchRole::Member);
+        let is_current = |batch: Batch| batch.group == *group && !batch.is_replaced;
+        let is_first = spec.groups.contains(group) && !members.any(|member| is_current(self.batch(member.batch)));
+        if is_first { BatchRole::Member } else { BatchRole::Guest }
     }
 
     /// Returns the job if it is finished, and its memberships. These are complete for the batches of this group.
     fn read_member(&mut self, id: JobId, spec: &Spec, group: &Arc<str>) -> (Option<Box<Job>>, Vec<Membership>) {
-        if self.live_job(id).is_some() {
-            return (None, self.batch_memberships(id));
+        if self.context.live_job(id).is_some() {
+            return (None, self.index().memberships(id));
         }
-        let job = self.finished_job(id).expect("a job that is not live has finished");
+        let job = self.context.finished_job(id).expect("a job that is not live has finished");
         self.adopt_legacy_member_of(&job, spec, group);
         (Some(job), self.stored_memberships(id))
+    }
+}
+
+impl BatchQueries<'_, '_> {
+    /// Checks that live job `id` can join the batches of a spec with its unique key. A finished job leaves its oldest
+    /// batch instead, but those of a live job still need its outcome.
+    pub fn check_batch_count(&self, id: JobId, submitted: &Spec) -> Result<(), Refusal> {
+        if !self.context.state.rules().membership_defines_batches || submitted.groups.is_empty() {
+            return Ok(());
+        }
+        if self.context.state.dependencies.batches.memberships(id).len() < limits::INHERITED_BATCHES_MAX {
+            return Ok(());
+        }
+        if self.context.state.rules().resubmissions_reopen_batches && self.is_in_all_batches_of(id, submitted) {
+            return Ok(());
+        }
+        let max = limits::INHERITED_BATCHES_MAX as u64;
+        Err(StateCause::LimitReached { kind: ClusterLimit::BatchesOfJob, max }.into())
+    }
+
+    /// Returns whether live job `id` is known to count in every batch that the spec would join.
+    fn is_in_all_batches_of(&self, id: JobId, submitted: &Spec) -> bool {
+        // A submission from a job can join other batches than the current ones.
+        if submitted.origin.is_some() || self.context.batch_scope.parent.is_some() {
+            return false;
+        }
+
+        let owner = self.owner_of(submitted);
+        let memberships = self.context.state.dependencies.batches.memberships(id);
+        submitted.groups.iter().all(|group| {
+            let current = self.current_batch(group, &owner).map(|batch| batch.id);
+            memberships.iter().any(|membership| {
+                Some(membership.batch) == current && membership.is_counted() && membership.is_in_group()
+            })
+        })
     }
 }

@@ -8,12 +8,10 @@ use raftq_types::{
     totals::Ends,
 };
 
-use crate::{
-    context::ApplyContext,
-    rows::{
-        batches::{BatchFailure, BatchId, Membership, NO_GROUP, Standing},
-        keys,
-    },
+use super::Batches;
+use crate::rows::{
+    batches::{BatchFailure, BatchId, Membership, NO_GROUP, Standing},
+    keys,
 };
 
 /// How many jobs are examined to find the callbacks that a job was waiting for. Beyond that, its cancellation counts
@@ -38,37 +36,43 @@ impl Causes {
     }
 }
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
     /// Records that a job has finished with this status, or is being deleted. The job must not be counted, and must
     /// still have its dependencies.
-    pub fn finish_in_batches(&mut self, job: &Job, status: Status) {
+    pub fn finish_job(&mut self, job: &Job, status: Status) {
         self.stop_reading_batches(job);
         if status == Status::Success && job.workflow().is_some() {
-            self.release_retained_children(job.id);
+            self.context.release_retained_children(job.id);
         }
 
-        let mut memberships = self.batch_memberships(job.id);
+        let mut memberships = self.index().memberships(job.id);
         if memberships.is_empty() {
             return;
         }
 
         if status == Status::Error {
-            self.state.dependencies.batches.on_failure(job.id);
-            self.report_failed_runs(job.id);
+            self.index_mut().on_failure(job.id);
+            self.context.report_failed_runs(job.id);
         }
 
-        memberships.iter().for_each(|membership| self.state.dependencies.batches.remove(job.id, *membership));
-        if let Some(successor) = job.extras().replaced_by.filter(|_| !self.state.rules().successors_take_places) {
+        memberships.iter().for_each(|membership| self.index_mut().remove(job.id, *membership));
+        if let Some(successor) = job.extras().replaced_by.filter(|_| !self.rules.successors_take_places) {
             return self.bequeath(job.id, memberships, successor);
         }
-        if let Some(successor) = self.successor(job) {
+        if let Some(successor) = self.context.state.last_replacement(self.rows, job) {
             memberships = self.hand_over(job.id, memberships, successor);
         }
         self.record_outcome(job, status, Vec::new(), &memberships);
     }
 
     /// Adds a finished job to the batches of `new`. `recorded` lists its other memberships.
-    pub fn record_outcome(&mut self, job: &Job, status: Status, mut recorded: Vec<Membership>, new: &[Membership]) {
+    pub(super) fn record_outcome(
+        &mut self,
+        job: &Job,
+        status: Status,
+        mut recorded: Vec<Membership>,
+        new: &[Membership],
+    ) {
         let causes =
             if status != Status::Success && job.extras().waits { self.causes(job.id) } else { Causes::default() };
         for mut membership in new.iter().copied() {
@@ -79,7 +83,7 @@ impl ApplyContext<'_> {
             }
 
             batch.references += 1;
-            batch.last_finished_at = batch.last_finished_at.max(self.wall());
+            batch.last_finished_at = batch.last_finished_at.max(self.context.wall());
             if membership.is_counted() && membership.is_in_group() {
                 batch.finished.entry(job.shape.queue.clone()).or_default().count(status);
                 let started_at = job.started_at.time().or(job.ended_at.time());
@@ -92,10 +96,10 @@ impl ApplyContext<'_> {
             self.save_batch(batch);
             recorded.push(membership);
         }
-        self.state.changes.put(keys::Memberships(job.id), recorded);
+        self.context.state.changes.put(keys::Memberships(job.id), recorded);
     }
 
-    pub fn store_failure(
+    pub(super) fn store_failure(
         &mut self,
         job: &Job,
         status: Status,
@@ -107,18 +111,18 @@ impl ApplyContext<'_> {
             self.add_failed_key(group, key, job.id, membership);
         }
         let failure = BatchFailure { queue: job.shape.queue.clone(), unique, awaited_callbacks };
-        self.state.changes.put(membership.failure_key(job.id, status), Box::new(failure));
+        self.context.state.changes.put(membership.failure_key(job.id, status), Box::new(failure));
     }
 
     /// Moves a finished job that is about to be retried back among the live jobs of its batches.
-    pub fn revive_in_batches(&mut self, job: &Job, spec: &Spec) {
-        if !self.state.rules().batches {
+    pub fn revive_job(&mut self, job: &Job, spec: &Spec) {
+        if !self.rules.batches {
             return;
         }
         let memberships = self.finished_memberships(job, spec);
         memberships.iter().for_each(|membership| self.withdraw_from_batch(job, *membership));
         if !memberships.is_empty() {
-            self.state.changes.delete(keys::Memberships(job.id));
+            self.context.state.changes.delete(keys::Memberships(job.id));
         }
         self.rejoin_batches(job.id, spec, memberships);
     }
@@ -137,19 +141,19 @@ impl ApplyContext<'_> {
 
     /// Removes what refers to jobs that are being deleted, which must be sorted by ID. Their outcomes remain.
     /// `dependents` are those of them that have dependencies.
-    pub fn delete_from_batches(&mut self, ids: &[JobId], dependents: impl IntoIterator<Item = JobId>) {
-        if self.state.dependencies.batches.last_id == 0 {
+    pub fn delete_jobs(&mut self, ids: &[JobId], dependents: impl IntoIterator<Item = JobId>) {
+        if self.index().last_id == 0 {
             return;
         }
         for (id, memberships) in self.stored_memberships_of_each(ids) {
-            self.state.changes.delete(keys::Memberships(id));
+            self.context.state.changes.delete(keys::Memberships(id));
             self.release_memberships(id, &memberships);
         }
         dependents.into_iter().for_each(|id| self.unbind_batches(id));
     }
 
     /// Records that the result of a finished job is no longer available to these batches.
-    pub fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
+    pub(super) fn release_memberships(&mut self, id: JobId, memberships: &[Membership]) {
         self.index_guests(id, memberships, &[]);
         for membership in memberships {
             self.edit_batch(membership.batch, |batch| {
@@ -163,19 +167,22 @@ impl ApplyContext<'_> {
         }
     }
 
-    pub fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
+    pub(super) fn finished_memberships(&mut self, job: &Job, spec: &Spec) -> Vec<Membership> {
         self.adopt_legacy_member(job, spec);
         self.stored_memberships(job.id)
     }
 
-    pub fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
-        self.read(keys::Memberships(id)).unwrap_or_default()
+    pub(super) fn stored_memberships(&self, id: JobId) -> Vec<Membership> {
+        self.context.read(keys::Memberships(id)).unwrap_or_default()
     }
 
     /// Reads the memberships of those finished jobs that have any. The IDs must be sorted, and the result is too.
     pub(super) fn stored_memberships_of_each(&self, ids: &[JobId]) -> Vec<(JobId, Vec<Membership>)> {
         let mut jobs = Vec::new();
-        self.state.changes.read_each(self.rows, ids, keys::Memberships, |id, memberships| jobs.push((id, memberships)));
+        self.context
+            .state
+            .changes
+            .read_each(self.rows, ids, keys::Memberships, |id, memberships| jobs.push((id, memberships)));
         jobs.sort_unstable_by_key(|(id, _)| *id);
         jobs
     }
@@ -184,7 +191,7 @@ impl ApplyContext<'_> {
     pub(super) fn remove_failure(&mut self, id: JobId, membership: Membership) {
         for status in [Status::Error, Status::Canceled] {
             let key = membership.failure_key(id, status);
-            let Some(failure) = self.read(key.clone()) else { continue };
+            let Some(failure) = self.context.read(key.clone()) else { continue };
             let mut batch = self.batch(membership.batch);
             self.delete_failure_rows(key, &failure, &batch.group);
             batch.failures -= 1;
@@ -193,7 +200,7 @@ impl ApplyContext<'_> {
                 batch.finished.retain(|_, ends| *ends != Ends::default());
             }
             self.save_batch(batch);
-            self.state.dependencies.batches.mark_due(membership.batch);
+            self.index_mut().mark_due(membership.batch);
         }
     }
 
@@ -202,11 +209,11 @@ impl ApplyContext<'_> {
         if let Some(unique) = &failure.unique {
             self.remove_failed_key(group, unique, failed_job, batch);
         }
-        self.state.changes.delete(key);
+        self.context.state.changes.delete(key);
     }
 
     /// Returns whether a batch does not count the failure of this job, which must still have its dependencies.
-    pub(in crate::context) fn ignores_failure(&self, batch: BatchId, job: JobId) -> bool {
+    pub fn ignores_failure(&self, batch: BatchId, job: JobId) -> bool {
         let group = self.batch(batch).group;
         *group == *NO_GROUP && self.causes(job).is_ignored_by(&group)
     }
@@ -217,7 +224,7 @@ impl ApplyContext<'_> {
         let mut unvisited = VecDeque::from([(job, true)]);
         for _ in 0..CAUSES_EXAMINED_MAX {
             let Some((id, has_ended_job)) = unvisited.pop_front() else { break };
-            let Some(deps) = self.read(keys::Dependencies(id)) else { continue };
+            let Some(deps) = self.context.read(keys::Dependencies(id)) else { continue };
             if id != job && deps.iter().any(|dep| dep.group_position().is_some()) {
                 causes.callbacks.push(id);
             }

@@ -4,54 +4,51 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
     ids::JobId,
-    job::{Job, JobRef, Origin, Spec},
+    job::{JobRef, Origin, Spec},
     limits,
 };
 
-use super::Parent;
-use crate::{
-    context::ApplyContext,
-    rows::{
-        batches::{Batch, BatchId, BatchRole, Membership, SUBMISSION_GROUP_PREFIX, ScheduleRun, Standing},
-        keys,
-    },
+use super::{BatchQueries, Batches, Parent};
+use crate::rows::{
+    batches::{Batch, BatchId, BatchRole, Membership, SUBMISSION_GROUP_PREFIX, ScheduleRun, Standing},
+    keys,
 };
 
 /// How a job that rejoins no batch arrives in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Arrival {
+pub(super) enum Arrival {
     Work,
     /// The job is a callback of the work before it.
     Continuation,
 }
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
     /// Makes the changes that affect the outcome of a new job's dependencies. Returns the places that the job has taken
-    /// from its original, for [`Self::join_batches`].
-    pub fn prepare_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
+    /// from its original, for [`Self::add_job`].
+    pub fn prepare_job(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
         self.enter_run(id, spec, origin);
         self.bind_to_run(id, spec, origin);
         self.bind_turns(id, spec, origin);
         match origin {
-            Some(Origin::Rerun(original)) if self.state.rules().successors_take_places => {
+            Some(Origin::Rerun(original)) if self.rules.successors_take_places => {
                 self.copy_bindings(original, id, spec);
                 self.take_places_of(original, id)
             }
-            _ if self.state.rules().keyed_work_converges => self.take_callback_places(spec),
+            _ if self.rules.keyed_work_converges => self.take_callback_places(spec),
             _ => Vec::new(),
         }
     }
 
     /// Adds a job that is about to be created to its batches.
-    pub fn join_batches(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>, taken_over: Vec<Membership>) {
-        if !self.state.rules().batches {
+    pub fn add_job(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>, taken_over: Vec<Membership>) {
+        if !self.rules.batches {
             return;
         }
-        if !self.state.rules().membership_defines_batches {
+        if !self.rules.membership_defines_batches {
             return self.join_batches_by_spec(id, spec, origin);
         }
 
-        let mut inherited = self.inherit_from_parent(spec, origin);
+        let mut inherited = self.queries().inherit_from_parent(spec, origin);
         for membership in
             inherited.iter_mut().filter(|membership| !spec.groups.contains(&self.batch(membership.batch).group))
         {
@@ -90,14 +87,14 @@ impl ApplyContext<'_> {
     }
 
     /// Updates the batches of a live job whose groups an edit changes.
-    pub fn change_batches(&mut self, id: JobId, old: &Spec, new: &Spec) {
-        if !self.state.rules().batches || old.groups == new.groups {
+    pub fn edit_job(&mut self, id: JobId, old: &Spec, new: &Spec) {
+        if !self.rules.batches || old.groups == new.groups {
             return;
         }
         let is_left = |membership: &Membership| {
             membership.is_in_group() && self.edit_leaves(&self.batch(membership.batch), old, new)
         };
-        let (left, kept): (Vec<_>, Vec<_>) = self.batch_memberships(id).into_iter().partition(is_left);
+        let (left, kept): (Vec<_>, Vec<_>) = self.index().memberships(id).into_iter().partition(is_left);
         self.complete_memberships(id, &Spec { submitted_by: old.submitted_by.clone(), ..new.clone() }, kept);
         left.iter().for_each(|membership| self.schedule_expiry(membership.batch));
         self.note_waiting_again(id);
@@ -109,29 +106,33 @@ impl ApplyContext<'_> {
             return false;
         }
         let may_change = self.can_remove_member(batch);
-        !self.state.rules().membership_defines_batches || (old.groups.contains(&batch.group) && may_change)
+        !self.rules.membership_defines_batches || (old.groups.contains(&batch.group) && may_change)
     }
 
     /// Counts a retried job in the batches in which it failed.
-    pub(in crate::context) fn rejoin_batches(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
+    pub(super) fn rejoin_batches(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
         for membership in memberships.iter_mut().filter(|membership| membership.standing == Standing::Dropped) {
             membership.standing = Standing::Counted;
         }
         self.complete_memberships(id, spec, memberships);
     }
 
-    /// Like [`Self::rejoin_batches`], for a failed job that is still live.
-    pub fn rejoin_batches_if_superseded(&mut self, id: JobId) {
-        let memberships = self.batch_memberships(id);
+    /// Call this before a suspended job is requeued. It counts again, and a retry is subject to its failure limit.
+    pub fn requeue_job(&mut self, id: JobId) {
+        if self.context.state.live[&id].awaits_retry() {
+            self.note_arrival(id);
+        }
+
+        let memberships = self.index().memberships(id);
         if memberships.iter().any(|membership| membership.standing == Standing::Dropped) {
-            let spec = self.spec(id).expect("a live job has a spec");
+            let spec = self.context.spec(id).expect("a live job has a spec");
             self.rejoin_batches(id, &spec, memberships);
         }
     }
 
     /// Keeps callbacks waiting for the deferred children of a job that is about to finish.
     pub fn reserve_for_deferred_children(&mut self, parent: JobId) {
-        let index = &mut self.state.dependencies.batches;
+        let index = &mut self.context.state.dependencies.batches;
         for membership in index.counted_memberships(parent) {
             let role = BatchRole::Outsider;
             let standing = Standing::Deferred;
@@ -141,22 +142,18 @@ impl ApplyContext<'_> {
 
     /// Reverses [`Self::reserve_for_deferred_children`] if the job has no deferred children left.
     pub fn release_deferred_children(&mut self, parent: JobId) {
-        if self.state.deferred_children.has_parent(parent) {
+        if self.context.state.deferred_children.has_parent(parent) {
             return;
         }
-        for membership in self.state.dependencies.batches.deferred_memberships(parent) {
-            self.state.dependencies.batches.remove(parent, membership);
+        for membership in self.index().deferred_memberships(parent) {
+            self.index_mut().remove(parent, membership);
             self.schedule_expiry(membership.batch);
         }
     }
 
-    pub fn batch_memberships(&self, id: JobId) -> Vec<Membership> {
-        self.state.dependencies.batches.memberships(id)
-    }
-
     /// Gives a job these memberships, and a membership in each of its other groups.
     fn complete_memberships(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
-        if !self.state.rules().membership_defines_batches {
+        if !self.rules.membership_defines_batches {
             return self.complete_memberships_by_spec(id, spec, memberships);
         }
         if memberships.is_empty() && spec.groups.is_empty() {
@@ -164,7 +161,7 @@ impl ApplyContext<'_> {
             return;
         }
 
-        let owner: Arc<str> = self.state.batch_owner(spec.submitted_by.as_deref()).into();
+        let owner: Arc<str> = self.context.state.batch_owner(spec.submitted_by.as_deref()).into();
         let mut missing = spec.groups.clone();
         let mut places = Vec::new();
         for membership in memberships.drain(..) {
@@ -199,20 +196,79 @@ impl ApplyContext<'_> {
         self.set_memberships(id, &memberships);
     }
 
-    /// Returns a batch that a job rejoins, which other users can then see again.
-    pub fn reactivate_batch(&mut self, id: BatchId) -> Batch {
-        let mut batch = self.batch(id);
-        if batch.is_outdated {
-            batch.is_outdated = false;
-            self.save_batch(batch.clone());
+    /// Returns the batch for job `id`, which rejoins no batch.
+    pub(super) fn open_batch(&mut self, id: JobId, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) -> BatchId {
+        self.adopt_legacy_totals(group);
+        let current = self.queries().current_batch(group, owner).filter(|batch| !self.is_over(batch, arrival));
+        let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner, None));
+        batch.first_member = batch.first_member.min(id);
+        batch.is_outdated &= batch.is_replaced;
+        if arrival == Arrival::Work {
+            batch.last_member = batch.last_member.max(Some(id));
+            batch.has_ended = batch.has_had_callback() && self.rules.explicit_batches;
+            batch.is_reset = false;
         }
+        let batch_id = batch.id;
+        self.save_batch(batch);
+        batch_id
+    }
+
+    /// Makes a new batch the current batch of the run, or else of the owner. The caller saves it.
+    pub(super) fn start_batch(
+        &mut self,
+        first: JobId,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        run: Option<&ScheduleRun>,
+    ) -> Batch {
+        if !self.rules.explicit_batches {
+            return self.start_batch_after_others(first, group, owner);
+        }
+        self.adopt_run_batch(group, owner);
+
+        let batch = Batch { run_key: run.map(|run| self.run_key(run, owner)), ..self.new_batch(first, group, owner) };
+        if let Some(previous) = self.context.read(batch.current_key()) {
+            self.retire_batch(previous);
+        }
+        self.context.state.changes.put(batch.current_key(), batch.id);
         batch
     }
 
-    pub fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
-        let index = &self.state.dependencies.batches;
+    /// Takes a batch out of its group's name. Its jobs and callbacks keep it.
+    pub(super) fn retire_batch(&mut self, id: BatchId) {
+        let batch = self.batch(id);
+        if !batch.is_replaced {
+            self.context.state.changes.delete(batch.current_key());
+            self.save_batch(Batch { is_replaced: true, ..batch });
+            self.discard_next_batch(id);
+            self.schedule_expiry(id);
+        }
+    }
+
+    pub(super) fn new_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
+        self.index_mut().last_id += 1;
+        let id = self.index().last_id;
+        let group = group.clone();
+        let owner = owner.clone();
+        self.context.state.changes.put(keys::LastBatch, id);
+        Batch { id, group, owner, first_member, last_finished_at: self.context.wall(), ..Batch::default() }
+    }
+
+    /// Returns the groups in which a new job descends from a member.
+    pub(super) fn inherited_groups(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Arc<str>> {
+        self.queries()
+            .inherit_from_parent(spec, origin)
+            .iter()
+            .map(|membership| self.batch(membership.batch).group)
+            .collect()
+    }
+}
+
+impl BatchQueries<'_, '_> {
+    pub(super) fn inherit_from_parent(&self, spec: &Spec, origin: Option<Origin>) -> Vec<Membership> {
+        let index = &self.context.state.dependencies.batches;
         let is_in_same_group = |membership: &Membership| spec.groups.contains(&self.batch(membership.batch).group);
-        match (self.batches.parent, origin) {
+        match (self.context.batch_scope.parent, origin) {
             (Some(Parent::Finishing(id)), _) => inherit(self.heritable_memberships(id), id).collect(),
             (Some(Parent::Continuing(id)), _) => inherit(index.counted_memberships(id), id).collect(),
             (Some(Parent::Deferred(id)), _) => inherit(index.deferred_memberships(id), id).collect(),
@@ -222,12 +278,12 @@ impl ApplyContext<'_> {
                     .map(|membership| Membership { standing: Standing::Exempt, inherited_rank: None, ..membership })
                     .collect()
             }
-            (None, Some(Origin::RunningJob(id))) if self.can_submit_for(id) => {
+            (None, Some(Origin::RunningJob(id))) if self.context.can_submit_for(id) => {
                 let (mut inherited, others): (Vec<_>, Vec<_>) =
                     inherit(self.heritable_memberships(id), id).partition(is_in_same_group);
 
                 // The member doesn't know the group of its submission, whose callbacks must wait for this job too.
-                if self.state.rules().explicit_batches && !inherited.is_empty() {
+                if self.context.state.rules().explicit_batches && !inherited.is_empty() {
                     let is_submission =
                         |place: &Membership| self.batch(place.batch).group.starts_with(SUBMISSION_GROUP_PREFIX);
                     inherited.extend(others.into_iter().filter(is_submission));
@@ -240,94 +296,24 @@ impl ApplyContext<'_> {
 
     /// The child of a replaced job also inherits, and then follows that job out. It would otherwise be a new member.
     fn heritable_memberships(&self, id: JobId) -> Vec<Membership> {
-        let follows_parent = self.state.rules().descendants_follow_parents;
-        let mut memberships = self.batch_memberships(id);
+        let follows_parent = self.context.state.rules().descendants_follow_parents;
+        let mut memberships = self.context.state.dependencies.batches.memberships(id);
         memberships.retain(|membership| {
             membership.is_counted() || (follows_parent && membership.standing == Standing::Replaced)
         });
         memberships
     }
 
-    /// Returns whether the job is running, and the request could decide its outcome anyway. Otherwise, any user could
-    /// add a failure to another user's batch by naming one of its jobs.
-    pub(super) fn can_submit_for(&self, id: JobId) -> bool {
-        let holder = self.state.access.holders.get(&id);
-        let is_holder = holder.zip(self.token_user()).is_some_and(|(holder, user)| **holder == **user);
-        self.live_job(id).is_some_and(|job| job.lease().is_some() && (is_holder || self.can_change_job(job)))
-    }
-
-    pub fn can_change_job(&self, job: &Job) -> bool {
-        self.has_queue_access(&job.shape.queue) && self.can_change(job.id)
-    }
-
-    /// Returns the batch for job `id`, which rejoins no batch.
-    pub fn open_batch(&mut self, id: JobId, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) -> BatchId {
-        self.adopt_legacy_totals(group);
-        let current = self.current_batch(group, owner).filter(|batch| !self.is_over(batch, arrival));
-        let mut batch = current.unwrap_or_else(|| self.start_batch(id, group, owner, None));
-        batch.first_member = batch.first_member.min(id);
-        batch.is_outdated &= batch.is_replaced;
-        if arrival == Arrival::Work {
-            batch.last_member = batch.last_member.max(Some(id));
-            batch.has_ended = batch.has_had_callback() && self.state.rules().explicit_batches;
-            batch.is_reset = false;
-        }
-        let batch_id = batch.id;
-        self.save_batch(batch);
-        batch_id
-    }
-
-    pub fn current_batch(&self, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
-        match self.batches.run_batches.get(group) {
+    pub(super) fn current_batch(&self, group: &Arc<str>, owner: &Arc<str>) -> Option<Batch> {
+        match self.context.batch_scope.run_batches.get(group) {
             Some(batch) => Some(self.batch(*batch)),
-            None => self.state.batch_by_hand(self.rows, group, owner),
+            None => self.context.state.batch_by_hand(self.context.rows, group, owner),
         }
-    }
-
-    /// Makes a new batch the current batch of the run, or else of the owner. The caller saves it.
-    pub fn start_batch(
-        &mut self,
-        first: JobId,
-        group: &Arc<str>,
-        owner: &Arc<str>,
-        run: Option<&ScheduleRun>,
-    ) -> Batch {
-        if !self.state.rules().explicit_batches {
-            return self.start_batch_after_others(first, group, owner);
-        }
-        self.adopt_run_batch(group, owner);
-
-        let batch = Batch { run_key: run.map(|run| self.run_key(run, owner)), ..self.new_batch(first, group, owner) };
-        if let Some(previous) = self.read(batch.current_key()) {
-            self.retire_batch(previous);
-        }
-        self.state.changes.put(batch.current_key(), batch.id);
-        batch
-    }
-
-    /// Takes a batch out of its group's name. Its jobs and callbacks keep it.
-    pub fn retire_batch(&mut self, id: BatchId) {
-        let batch = self.batch(id);
-        if !batch.is_replaced {
-            self.state.changes.delete(batch.current_key());
-            self.save_batch(Batch { is_replaced: true, ..batch });
-            self.discard_next_batch(id);
-            self.schedule_expiry(id);
-        }
-    }
-
-    pub fn new_batch(&mut self, first_member: JobId, group: &Arc<str>, owner: &Arc<str>) -> Batch {
-        self.state.dependencies.batches.last_id += 1;
-        let id = self.state.dependencies.batches.last_id;
-        let group = group.clone();
-        let owner = owner.clone();
-        self.state.changes.put(keys::LastBatch, id);
-        Batch { id, group, owner, first_member, last_finished_at: self.wall(), ..Batch::default() }
     }
 }
 
 /// Returns the role that a job's own spec gives it in a group.
-pub fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
+pub(super) fn role(spec: &Spec, group: &Arc<str>) -> BatchRole {
     if !spec.groups.contains(group) {
         return BatchRole::Outsider;
     }
@@ -339,7 +325,7 @@ pub(super) fn awaits_group(spec: &Spec, group: &Arc<str>) -> bool {
 }
 
 /// Keeps one membership per batch. A generation of children can add groups, so only the newest batches remain.
-pub fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
+pub(super) fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
     inherited.sort_by_key(|membership| {
         (std::cmp::Reverse(membership.batch), membership.standing, membership.inherited_rank)
     });
@@ -347,7 +333,7 @@ pub fn keep_lowest_ranks(inherited: &mut Vec<Membership>) {
     inherited.truncate(limits::INHERITED_BATCHES_MAX);
 }
 
-pub fn arrival(spec: &Spec, group: &Arc<str>) -> Arrival {
+pub(super) fn arrival(spec: &Spec, group: &Arc<str>) -> Arrival {
     let mut with_status = spec.ops.iter().flat_map(|op| &op.depends).filter(|depends| !depends.accept.is_empty());
     let is_callback = with_status.any(|depends| matches!(&depends.on, JobRef::Group(awaited) if awaited == group));
     if is_callback { Arrival::Continuation } else { Arrival::Work }

@@ -1,13 +1,31 @@
 //! Maintains batches (docs/reference/batches.md). Applies since feature level 12.
 //!
+//! The rest of the core reports events to [`Batches`], and checks plans with [`BatchQueries`]. Their `pub` methods are the
+//! whole interface:
+//!
+//! | Event | Methods |
+//! |---|---|
+//! | A job is created | `prepare_job`, `bind`, `add_job` |
+//! | A unique key finds a job | `add_found_job`, `join_by_key`, `resume_callback` |
+//! | A list is submitted | `is_of_other_run`, `postpone_earlier_callbacks`, `mark_ambiguous` |
+//! | A job changes | `edit_job`, `requeue_job`, `revive_job`, `note_arrival`, `note_waiting_again` |
+//! | A job is replaced | `pass_to`, `pass_to_successor`, `pass_row_to`, `pass_submitters_to` |
+//! | A job ends | `finish_job`, `ignores_failure`, `reserve_for_deferred_children`, `release_deferred_children` |
+//! | A command names a group | `start`, `end`, `replace_member`, `prune_from_earlier_run`, `recheck_outdated_callbacks` |
+//! | Pending work is done | `recheck_callbacks`, `resolve_next_callback`, `move_next_descendants`, `enforce_failure_limits`, `hold_if_due` |
+//! | Rows are deleted | `readers_of`, `delete_jobs`, `retire_run_batches`, `expire` |
+//! | Old groups are converted | `adopt_live_groups`, `adopt_counted_member`, `adopt_uncounted_member` |
+//!
 //! | Module | Decides |
 //! |---|---|
+//! | `scope` | On whose behalf a part of a request runs |
 //! | `join` | Which batches a job joins, and when a new batch starts |
 //! | `enroll` | How a job that already exists becomes a member |
 //! | `runs` | Which batches a request or a run of a schedule starts |
 //! | `succession` | How a job takes the place of another job |
 //! | `descendants` | Which jobs follow a member into and out of a batch |
 //! | `lineage` | Which run and which keyed job a job belongs to, whatever its groups are |
+//! | `repeated_runs` | What a backfill does to the callbacks and jobs of the run that it repeats |
 //! | `sharing` | How long a keyed job with several submitters stays |
 //! | `failed_keys` | Which failures a resubmission supersedes |
 //! | `finish` | What a job leaves behind when it finishes, and what a retry or a deletion changes about that |
@@ -30,92 +48,78 @@ mod lineage;
 mod outdated_callbacks;
 mod repeated_runs;
 mod runs;
+mod scope;
 mod sharing;
 mod succession;
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+// These belong to `migrate`, and must never be corrected. Declaring them here lets the methods that they call be private.
+#[path = "../../migrate/replay/implicit_batches/mod.rs"]
+mod implicit_batches;
+#[path = "../../migrate/rows/batches.rs"]
+mod legacy_groups;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use raftq_types::{access::Role, feature_level::Rules, ids::JobId};
+
+use self::join::{Arrival, arrival, keep_lowest_ranks, role};
+pub use self::{
+    callbacks::is_callback_of,
+    descendants::DisplacedJob,
+    scope::{BatchScope, Parent},
 };
-
-use raftq_types::{access::Role, ids::JobId};
-
-pub use self::callbacks::is_callback_of;
-pub use self::descendants::DisplacedJob;
-pub use self::join::{Arrival, arrival, keep_lowest_ranks, role};
 use crate::{
     context::ApplyContext,
-    migrate::replay::implicit_batches::by_spec::InheritedPlaces,
     query::group_names::{NamedGroup, Submitters},
     rows::{
-        batches::{Batch, BatchId, BatchRole, Lineage, Membership, SHARED_OWNER},
+        RowReader,
+        batches::{Batch, BatchId, BatchRole, Membership, SHARED_OWNER},
         keys,
     },
+    state::batches::BatchIndex,
 };
 
-/// The job whose children are being submitted.
-#[derive(Clone, Copy, Debug)]
-pub enum Parent {
-    Finishing(JobId),
-    /// The only child is the job's continuation.
-    Continuing(JobId),
-    /// The job finished earlier, and its children were deferred.
-    Deferred(JobId),
-    /// A step of the job waits for the children.
-    Step(JobId),
+/// Changes the batches on behalf of the context's current request.
+pub struct Batches<'c, 'a> {
+    context: &'c mut ApplyContext<'a>,
+    rows: &'a dyn RowReader,
+    rules: &'static Rules,
 }
 
-/// What batches need to remember during one request.
-#[derive(Default)]
-pub struct BatchContext {
-    parent: Option<Parent>,
-    /// The newest job that existed before the list that is being resubmitted.
-    last_job_before_list: Option<JobId>,
-    pub inherited_places: InheritedPlaces,
-    /// Jobs with a failure limit that have begun to wait.
-    arrivals: BTreeSet<JobId>,
-    /// The batches of the run that submits the current job, by group.
-    pub run_batches: BTreeMap<Arc<str>, BatchId>,
-    /// Whether retention is deleting jobs.
-    is_retention: bool,
-    /// The last job that submitted jobs and its schedule, so that its spec is read only once.
-    last_sender: Option<(JobId, Option<Arc<str>>)>,
-    /// The same for the lineage that it passes on.
-    last_lineage: Option<(JobId, Lineage)>,
+/// Answers the questions of a planner, which may not change anything.
+pub struct BatchQueries<'c, 'a> {
+    context: &'c ApplyContext<'a>,
 }
 
-impl ApplyContext<'_> {
-    /// Runs `submit`, and treats the jobs that it creates as the children of `parent`.
-    pub fn with_parent<T>(&mut self, parent: Parent, submit: impl FnOnce(&mut Self) -> T) -> T {
-        let outer = self.batches.parent.replace(parent);
-        let result = submit(self);
-        self.batches.parent = outer;
-        result
+impl<'a> ApplyContext<'a> {
+    #[inline]
+    pub fn batches(&mut self) -> Batches<'_, 'a> {
+        Batches { rows: self.rows, rules: self.state.rules(), context: self }
     }
 
-    /// Runs `delete`, and lets each batch go with its last job.
-    pub fn as_retention(&mut self, delete: impl FnOnce(&mut Self)) {
-        self.batches.is_retention = self.state.rules().explicit_batches;
-        delete(self);
-        self.batches.is_retention = false;
+    pub fn batch_queries(&self) -> BatchQueries<'_, 'a> {
+        BatchQueries { context: self }
     }
+}
 
+impl Batches<'_, '_> {
     /// Lets the group's next job start a new batch, unless a member is live. Returns whether the name means a batch that
     /// the request may end.
-    pub fn end_batches(&mut self, name: &Arc<str>) -> bool {
+    pub fn end(&mut self, name: &Arc<str>) -> bool {
         self.adopt_legacy_totals(name);
-        if !self.state.rules().explicit_batches {
+        if !self.rules.explicit_batches {
             return self.reset_batches(name);
         }
 
         let NamedGroup { submitters, mut batches, .. } =
-            self.state.named_group(self.rows, name, Some(&self.principal), None);
-        let owner = self.state.batch_owner(Some(&self.principal));
+            self.context.state.named_group(self.rows, name, Some(&self.context.principal), None);
+        let owner = self.context.state.batch_owner(Some(&self.context.principal));
         let is_own = |batch: &Batch| owner == SHARED_OWNER || [owner, SHARED_OWNER].contains(&&*batch.owner);
-        batches.retain(|batch| (submitters != Submitters::All || is_own(batch)) && self.can_change_batch(batch));
+        batches
+            .retain(|batch| (submitters != Submitters::All || is_own(batch)) && self.queries().can_change_batch(batch));
 
         for batch in &batches {
-            if !self.state.dependencies.batches.is_live(batch.id) {
+            if !self.index().is_live(batch.id) {
                 self.retire_batch(batch.id);
             }
         }
@@ -124,39 +128,31 @@ impl ApplyContext<'_> {
 
     /// Returns whether the request may take a member out of this batch.
     fn can_remove_member(&self, batch: &Batch) -> bool {
-        *batch.owner == *SHARED_OWNER || self.can_change_batch(batch)
+        *batch.owner == *SHARED_OWNER || self.queries().can_change_batch(batch)
     }
 
-    pub fn can_change_batch(&self, batch: &Batch) -> bool {
-        let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
-        let token = &rights.token;
-        let user = if token.speaks_for_others { &self.principal } else { &token.user };
-        (token.roles.allows(Role::Operate) || *user == batch.owner)
-            && self.state.batch_queues(batch).all(|queue| token.reaches(queue))
+    fn batch(&self, id: BatchId) -> Batch {
+        self.queries().batch(id)
     }
 
-    pub fn batch(&self, id: BatchId) -> Batch {
-        self.state.batch(self.rows, id)
+    fn save_batch(&mut self, batch: Batch) {
+        self.context.state.changes.put(keys::Batch(batch.id), Box::new(batch));
     }
 
-    pub fn save_batch(&mut self, batch: Batch) {
-        self.state.changes.put(keys::Batch(batch.id), Box::new(batch));
-    }
-
-    pub fn edit_batch(&mut self, id: BatchId, edit: impl FnOnce(&mut Batch)) {
+    fn edit_batch(&mut self, id: BatchId, edit: impl FnOnce(&mut Batch)) {
         let mut batch = self.batch(id);
         edit(&mut batch);
         self.save_batch(batch);
     }
 
     /// Replaces the memberships of a job that is live or about to become live.
-    pub fn set_memberships(&mut self, id: JobId, new: &[Membership]) {
-        let index = &mut self.state.dependencies.batches;
+    fn set_memberships(&mut self, id: JobId, new: &[Membership]) {
+        let index = &mut self.context.state.dependencies.batches;
         let old = index.memberships(id);
         if old == new {
             return;
         }
-        let job = self.state.live.get(&id);
+        let job = self.context.state.live.get(&id);
         job.inspect(|job| index.uncount(job));
         old.iter().for_each(|membership| index.remove(id, *membership));
         new.iter().for_each(|membership| index.add(id, *membership));
@@ -168,8 +164,39 @@ impl ApplyContext<'_> {
     fn index_guests(&mut self, id: JobId, old: &[Membership], new: &[Membership]) {
         let old = guest_batches(old);
         let new = guest_batches(new);
-        old.difference(&new).for_each(|batch| self.state.changes.delete(keys::Guest(*batch, id)));
-        new.difference(&old).for_each(|batch| self.state.changes.mark(keys::Guest(*batch, id)));
+        old.difference(&new).for_each(|batch| self.context.state.changes.delete(keys::Guest(*batch, id)));
+        new.difference(&old).for_each(|batch| self.context.state.changes.mark(keys::Guest(*batch, id)));
+    }
+
+    /// Returns the owner of the batches that the request's user starts.
+    fn requesting_owner(&self) -> Arc<str> {
+        self.context.state.batch_owner(Some(&self.context.principal)).into()
+    }
+
+    fn queries(&self) -> BatchQueries<'_, '_> {
+        self.context.batch_queries()
+    }
+
+    fn index(&self) -> &BatchIndex {
+        &self.context.state.dependencies.batches
+    }
+
+    fn index_mut(&mut self) -> &mut BatchIndex {
+        &mut self.context.state.dependencies.batches
+    }
+}
+
+impl BatchQueries<'_, '_> {
+    fn can_change_batch(&self, batch: &Batch) -> bool {
+        let Some(rights) = self.context.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
+        let token = &rights.token;
+        let user = if token.speaks_for_others { &self.context.principal } else { &token.user };
+        (token.roles.allows(Role::Operate) || *user == batch.owner)
+            && self.context.state.batch_queues(batch).all(|queue| token.reaches(queue))
+    }
+
+    fn batch(&self, id: BatchId) -> Batch {
+        self.context.state.batch(self.context.rows, id)
     }
 }
 

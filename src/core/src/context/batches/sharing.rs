@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use raftq_types::{ids::JobId, job::Spec};
 
+use super::Batches;
 use crate::{
-    context::ApplyContext,
     query::revisions,
     rows::{
         batches::{KeyedAncestor, Lineage, Sharing},
@@ -17,11 +17,11 @@ use crate::{
     },
 };
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
     /// Call this when the key of a submitted spec has found job `id`.
-    pub fn share_job(&mut self, id: JobId, submitted: &Spec) {
+    pub(super) fn share_job(&mut self, id: JobId, submitted: &Spec) {
         let Some(key) = self.shareable_key(submitted) else { return };
-        let Some(first) = self.changeable_job(id).map(|job| job.first_of_chain()) else { return };
+        let Some(first) = self.context.changeable_job(id).map(|job| job.first_of_chain()) else { return };
         let submitter = self.inherited_lineage(submitted.origin).owner;
 
         // A job that submitted its own key would otherwise keep itself forever.
@@ -29,7 +29,7 @@ impl ApplyContext<'_> {
             return;
         }
 
-        let lineage = self.state.lineage(self.rows, first);
+        let lineage = self.context.state.lineage(self.rows, first);
         let Some(mut sharing) = self.earlier_submitters(&lineage, submitter.as_ref(), key) else { return };
         self.add_submitter(&mut sharing, submitter.as_ref(), key);
 
@@ -43,30 +43,23 @@ impl ApplyContext<'_> {
 
     /// Gives the submitters of job `id` to the next job with its key. Call this before job `id` loses its places.
     pub fn pass_submitters_to(&mut self, id: JobId, successor: JobId) {
-        if !self.state.rules().descendants_follow_parents {
+        if !self.rules.descendants_follow_parents {
             return;
         }
-        let spec = self.spec(successor).expect("each job has a spec");
-        let (Some(key), Some(first)) = (self.shareable_key(&spec), self.first_of_chain(id)) else { return };
+        let spec = self.context.spec(successor).expect("each job has a spec");
+        let (Some(key), Some(first)) = (self.shareable_key(&spec), self.context.first_of_chain(id)) else { return };
 
-        let earlier = self.state.lineage(self.rows, first);
-        let lineage = self.state.lineage(self.rows, successor);
+        let earlier = self.context.state.lineage(self.rows, first);
+        let lineage = self.context.state.lineage(self.rows, successor);
         let Some(mut sharing) = self.earlier_submitters(&earlier, lineage.owner.as_ref(), key) else { return };
 
         // A user who has pruned the job no longer asks for it.
-        sharing.is_direct &= !self.is_abandoned(id);
+        sharing.is_direct &= !self.context.state.is_abandoned(self.rows, id);
         if sharing.owners == 0 && (!sharing.is_direct || lineage.owner.is_none()) {
             return;
         }
 
-        // A correction by hand is deliberate, whereas two jobs can pick the same key by accident.
-        let is_other_owner = lineage.owner.is_some() && lineage.owner_key() != earlier.owner_key();
-        if is_other_owner && self.spec(id).is_some_and(|old| old.revision != spec.revision) {
-            for membership in self.places_of(id).into_iter().filter(|membership| membership.is_counted()) {
-                self.note_overridden_owner(membership.batch, id);
-            }
-        }
-
+        self.note_replaced_owner(id, &earlier, &spec, &lineage);
         self.add_submitter(&mut sharing, lineage.owner.as_ref(), key);
         self.put_lineage(successor, Lineage { sharing: Some(sharing), ..lineage });
     }
@@ -74,27 +67,27 @@ impl ApplyContext<'_> {
     /// Ends an owner's share in the work of job `child`. Returns the job that does this work by now, if nobody else
     /// relies on it.
     pub(super) fn release_share(&mut self, owner: JobId, child: JobId) -> Option<JobId> {
-        let spec = self.spec(child)?;
+        let spec = self.context.spec(child)?;
         let key = self.shareable_key(&spec)?;
         let share = workflow::share_key(owner, key);
-        self.read(share)?;
-        self.state.changes.delete(share);
+        self.context.read(share)?;
+        self.context.state.changes.delete(share);
 
-        let live = self.state.job_with_unique_key(key);
-        let id = live.or_else(|| revisions::last_finished(&self.state.changes, self.rows, key))?;
-        let first = self.first_of_chain(id)?;
-        let lineage = self.state.lineage(self.rows, first);
+        let live = self.context.state.job_with_unique_key(key);
+        let id = live.or_else(|| revisions::last_finished(&self.context.state.changes, self.rows, key))?;
+        let first = self.context.first_of_chain(id)?;
+        let lineage = self.context.state.lineage(self.rows, first);
 
         // If the job was deleted and submitted again, the new job has not counted this owner.
         let mut sharing = lineage.sharing?;
         sharing.owners = sharing.owners.checked_sub(1)?;
         self.put_lineage(first, Lineage { sharing: Some(sharing), ..lineage });
 
-        (sharing.owners == 0 && !sharing.is_direct).then(|| self.follow_continuations(id))
+        (sharing.owners == 0 && !sharing.is_direct).then(|| self.context.follow_continuations(id))
     }
 
     fn shareable_key<'a>(&self, spec: &'a Spec) -> Option<&'a Arc<str>> {
-        spec.unique.as_ref().filter(|_| spec.revision.is_some() && self.state.rules().descendants_follow_parents)
+        spec.unique.as_ref().filter(|_| spec.revision.is_some() && self.rules.descendants_follow_parents)
     }
 
     /// Returns who has submitted a job with this lineage, or `None` if that was only `submitter` or its predecessors.
@@ -116,8 +109,8 @@ impl ApplyContext<'_> {
 
         // A replaced owner can submit jobs until it has stopped, and a retried owner submits them twice.
         let share = workflow::share_key(owner.job, key);
-        if self.state.is_current_owner(self.rows, owner.job) && self.read(share).is_none() {
-            self.state.changes.mark(share);
+        if self.context.state.is_current_owner(self.rows, owner.job) && self.context.read(share).is_none() {
+            self.context.state.changes.mark(share);
             sharing.owners += 1;
         }
     }

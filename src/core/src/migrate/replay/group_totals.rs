@@ -14,12 +14,14 @@ use raftq_types::{
     totals::Ends,
 };
 
-use crate::migrate::replay::implicit_batches::GROUP_IDLE_MS;
 use crate::{
     context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob},
     query::groups::MAX_FAILS_SOURCE,
     rows::{GroupEntry, GroupTotals, batches::BatchRole, keys},
 };
+
+/// How long a batch stays open without a finished job.
+pub const GROUP_IDLE_MS: u64 = 6 * 3_600_000;
 
 impl ApplyContext<'_> {
     fn has_group_totals(&self) -> bool {
@@ -73,7 +75,7 @@ impl ApplyContext<'_> {
 
         if self.state.rules().batches {
             for (job, batch) in counted {
-                self.adopt_counted_member(job, group, batch, BatchRole::Member);
+                self.batches().adopt_counted_member(job, group, batch, BatchRole::Member);
             }
             return;
         }

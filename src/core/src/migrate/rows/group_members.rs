@@ -2,10 +2,9 @@
 
 use raftq_types::{ids::JobId, job::Job, limits};
 
-use crate::migrate::replay::implicit_batches::GROUP_IDLE_MS;
 use crate::{
     context::ApplyContext,
-    migrate::replay::requeue,
+    migrate::replay::{group_totals::GROUP_IDLE_MS, requeue},
     rows::{GroupEntry, UpgradeProgress, keys},
 };
 
@@ -30,7 +29,7 @@ fn count(context: &mut ApplyContext, job: &Job, progress: &UpgradeProgress) {
             continue;
         }
         if context.state.rules().batches {
-            context.adopt_uncounted_member(job, &spec, group);
+            context.batches().adopt_uncounted_member(job, &spec, group);
         } else {
             context.count_finished(group, job);
         }

@@ -9,10 +9,7 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{
-        ApplyContext,
-        batches::{Arrival, arrival, keep_lowest_ranks, role},
-    },
+    context::batches::{Arrival, Batches, arrival, keep_lowest_ranks, role},
     rows::batches::{Batch, BatchRole, Membership},
 };
 
@@ -20,10 +17,10 @@ use crate::{
 #[derive(Default)]
 pub struct InheritedPlaces(BTreeMap<JobId, Vec<Membership>>);
 
-impl ApplyContext<'_> {
-    pub fn join_batches_by_spec(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
-        let mut inherited = self.inherit_from_parent(spec, origin);
-        for membership in self.batches.inherited_places.0.remove(&id).unwrap_or_default() {
+impl Batches<'_, '_> {
+    pub(in crate::context::batches) fn join_batches_by_spec(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+        let mut inherited = self.queries().inherit_from_parent(spec, origin);
+        for membership in self.context.batch_scope.inherited_places.0.remove(&id).unwrap_or_default() {
             if !membership.is_in_group() || spec.groups.contains(&self.batch(membership.batch).group) {
                 inherited.push(membership);
             }
@@ -34,7 +31,7 @@ impl ApplyContext<'_> {
         }
         if let Some(key) = &spec.unique {
             for group in &spec.groups {
-                if let Some(&(failed, membership)) = self.failures_with_key(group, key).first() {
+                if let Some(&(failed, membership)) = self.queries().failures_with_key(group, key).first() {
                     inherited.push(self.give_up_place(failed, membership, None));
                 }
             }
@@ -46,13 +43,13 @@ impl ApplyContext<'_> {
 
     /// Supersedes the original of a rerun if it failed or was canceled, and returns the memberships for the copy.
     fn supersede_original(&mut self, id: JobId) -> Vec<Membership> {
-        let Some(job) = self.find_unchecked(id).map(|found| found.job().clone()) else { return Vec::new() };
-        if !(job.has_failed() || job.status() == Status::Canceled) || !self.can_change_job(&job) {
+        let Some(job) = self.context.find_unchecked(id).map(|found| found.job().clone()) else { return Vec::new() };
+        if !(job.has_failed() || job.status() == Status::Canceled) || !self.context.can_change_job(&job) {
             return Vec::new();
         }
-        let spec = self.spec(id).expect("each job has a spec");
+        let spec = self.context.spec(id).expect("each job has a spec");
         let is_live = !job.status().is_final();
-        let memberships = if is_live { self.batch_memberships(id) } else { self.finished_memberships(&job, &spec) };
+        let memberships = if is_live { self.index().memberships(id) } else { self.finished_memberships(&job, &spec) };
         memberships
             .into_iter()
             .filter(|membership| membership.is_counted())
@@ -60,20 +57,28 @@ impl ApplyContext<'_> {
             .collect()
     }
 
-    pub fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {
+    pub(in crate::context::batches) fn bequeath(&mut self, id: JobId, memberships: Vec<Membership>, successor: JobId) {
         memberships.iter().for_each(|membership| self.schedule_expiry(membership.batch));
         let counted = memberships.into_iter().filter(|membership| membership.is_counted());
-        self.batches
+        self.context
+            .batch_scope
             .inherited_places
             .0
             .insert(successor, counted.map(|membership| membership.inherited_from(id)).collect());
     }
 
-    pub fn enroll_by_spec(&mut self, id: JobId, spec: &Spec, group: &Arc<str>, owner: &Arc<str>, arrival: Arrival) {
-        let finished = self.live_job(id).is_none().then(|| self.finished_job(id)).flatten();
+    pub(in crate::context::batches) fn enroll_by_spec(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+        arrival: Arrival,
+    ) {
+        let finished = self.context.live_job(id).is_none().then(|| self.context.finished_job(id)).flatten();
         let mut memberships = match &finished {
             Some(job) => self.finished_memberships(job, spec),
-            None => self.batch_memberships(id),
+            None => self.index().memberships(id),
         };
 
         let batches = memberships.iter().map(|membership| (*membership, self.batch(membership.batch)));
@@ -96,7 +101,12 @@ impl ApplyContext<'_> {
         self.record_outcome(&job, job.status(), memberships, &[membership]);
     }
 
-    pub fn complete_memberships_by_spec(&mut self, id: JobId, spec: &Spec, mut memberships: Vec<Membership>) {
+    pub(in crate::context::batches) fn complete_memberships_by_spec(
+        &mut self,
+        id: JobId,
+        spec: &Spec,
+        mut memberships: Vec<Membership>,
+    ) {
         let mut joined = Vec::new();
         for membership in &mut memberships {
             let batch = self.reactivate_batch(membership.batch);
@@ -104,7 +114,7 @@ impl ApplyContext<'_> {
             joined.push(batch.group);
         }
         for group in spec.groups.iter().filter(|group| !joined.contains(group)) {
-            let owner = self.state.batch_owner(spec.submitted_by.as_deref()).into();
+            let owner = self.context.state.batch_owner(spec.submitted_by.as_deref()).into();
             let batch = self.open_batch(id, group, &owner, arrival(spec, group));
             memberships.push(Membership::new(batch, role(spec, group)));
         }

@@ -12,26 +12,23 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{
-        ApplyContext,
-        batches::{Arrival, arrival},
-    },
+    context::batches::{Arrival, BatchQueries, Batches, arrival},
     rows::{
         batches::{Batch, BatchId, BatchRole, Membership},
         keys,
     },
 };
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
     /// Call this when a spec's unique key has found job `id`, before its batches are reopened.
-    pub fn join_next_batches(&mut self, id: JobId, spec: &Spec) {
-        if !self.collects_next_batches() {
+    pub(in crate::context::batches) fn join_next_batches(&mut self, id: JobId, spec: &Spec) {
+        if !self.queries().collects_next_batches() {
             return;
         }
 
         for batch in self.resubmitted_batches(spec, spec.origin) {
             if let Some(membership) = self.place_in_next_batch(id, spec, &batch) {
-                let stored = self.spec(id).expect("each job has a spec");
+                let stored = self.context.spec(id).expect("each job has a spec");
                 self.take_place(id, &stored, membership);
             }
         }
@@ -39,14 +36,14 @@ impl ApplyContext<'_> {
     }
 
     /// Like [`Self::join_next_batches`], for a new job that takes the `memberships` of failures.
-    pub fn add_places_in_next_batches(
+    pub(in crate::context::batches) fn add_places_in_next_batches(
         &mut self,
         id: JobId,
         spec: &Spec,
         origin: Option<Origin>,
         memberships: &mut Vec<Membership>,
     ) {
-        if !self.collects_next_batches() {
+        if !self.queries().collects_next_batches() {
             return;
         }
 
@@ -58,12 +55,17 @@ impl ApplyContext<'_> {
     }
 
     /// Call this before a job that the owner's current batch lacks joins the group.
-    pub fn switch_to_next_batch(&mut self, spec: &Spec, group: &Arc<str>, owner: &Arc<str>) {
-        let is_in_run = self.batches.run_batches.contains_key(group);
-        if !self.collects_next_batches() || is_in_run || arrival(spec, group) != Arrival::Work {
+    pub(in crate::context::batches) fn switch_to_next_batch(
+        &mut self,
+        spec: &Spec,
+        group: &Arc<str>,
+        owner: &Arc<str>,
+    ) {
+        let is_in_run = self.context.batch_scope.run_batches.contains_key(group);
+        if !self.queries().collects_next_batches() || is_in_run || arrival(spec, group) != Arrival::Work {
             return;
         }
-        let Some(current) = self.current_batch(group, owner) else { return };
+        let Some(current) = self.queries().current_batch(group, owner) else { return };
         let Some(next) = self.next_batch(current.id).filter(|next| !self.trails_list(next, spec)) else { return };
 
         if self.live_members(current.id) > self.live_members(next.id) {
@@ -75,30 +77,17 @@ impl ApplyContext<'_> {
             self.save_batch(Batch { has_ended: true, ..current });
         } else {
             self.retire_batches(group, owner);
-            self.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), next.id);
+            self.context.state.changes.put(keys::CurrentBatch(group.clone(), owner.clone()), next.id);
             self.save_batch(Batch { is_replaced: false, is_outdated: false, ..self.batch(next.id) });
         }
     }
 
     /// The next batch then expires like any batch that is not current.
-    pub fn discard_next_batch(&mut self, current: BatchId) {
+    pub(in crate::context::batches) fn discard_next_batch(&mut self, current: BatchId) {
         let Some(next) = self.next_batch(current) else { return };
-        self.state.changes.delete(keys::NextBatch(current));
+        self.context.state.changes.delete(keys::NextBatch(current));
         self.edit_batch(next.id, |batch| batch.references -= 1);
         self.schedule_expiry(next.id);
-    }
-
-    pub fn is_current_or_next(&self, batch: &Batch) -> bool {
-        if !batch.is_replaced || !self.collects_next_batches() {
-            return !batch.is_replaced;
-        }
-        let current = self.read(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
-        current.and_then(|current| self.read(keys::NextBatch(current))) == Some(batch.id)
-    }
-
-    /// Later levels only discard the next batches that they find.
-    fn collects_next_batches(&self) -> bool {
-        self.state.rules().lists_own_batches && !self.state.rules().explicit_batches
     }
 
     /// Returns `None` if the job merely continues the current batch.
@@ -125,7 +114,7 @@ impl ApplyContext<'_> {
         self.discard_next_batch(current.id);
 
         let batch = self.new_batch(first_member, &current.group, &current.owner);
-        self.state.changes.put(keys::NextBatch(current.id), batch.id);
+        self.context.state.changes.put(keys::NextBatch(current.id), batch.id);
         Batch { is_replaced: true, is_outdated: true, references: 1, ..batch }
     }
 
@@ -133,7 +122,7 @@ impl ApplyContext<'_> {
     fn end_next_batches(&mut self, spec: &Spec) {
         for (_, group) in group_dependencies(spec) {
             if arrival(spec, &group) == Arrival::Continuation
-                && let Some(current) = self.current_batch(&group, &self.owner_of(spec))
+                && let Some(current) = self.queries().current_batch(&group, &self.queries().owner_of(spec))
                 && let Some(next) = self.next_batch(current.id)
             {
                 self.save_batch(Batch { has_ended: true, ..next });
@@ -143,17 +132,32 @@ impl ApplyContext<'_> {
 
     /// Returns whether a job waits for the callback that has ended a list, so that it does not begin another list.
     fn trails_list(&self, next: &Batch, spec: &Spec) -> bool {
-        next.has_ended && self.follows_callback(next.id, spec)
+        next.has_ended && self.queries().follows_callback(next.id, spec)
     }
 
     fn next_batch(&self, current: BatchId) -> Option<Batch> {
-        if !self.state.rules().lists_own_batches {
+        if !self.rules.lists_own_batches {
             return None;
         }
-        self.read(keys::NextBatch(current)).map(|id| self.batch(id))
+        self.context.read(keys::NextBatch(current)).map(|id| self.batch(id))
     }
 
-    fn live_members(&self, batch: BatchId) -> u64 {
-        self.state.dependencies.batches.live_counts(batch).map(|(_, counts)| counts.total()).sum()
+    pub(in crate::context::batches) fn live_members(&self, batch: BatchId) -> u64 {
+        self.index().live_counts(batch).map(|(_, counts)| counts.total()).sum()
+    }
+}
+
+impl BatchQueries<'_, '_> {
+    pub(in crate::context::batches) fn is_current_or_next(&self, batch: &Batch) -> bool {
+        if !batch.is_replaced || !self.collects_next_batches() {
+            return !batch.is_replaced;
+        }
+        let current = self.context.read(keys::CurrentBatch(batch.group.clone(), batch.owner.clone()));
+        current.and_then(|current| self.context.read(keys::NextBatch(current))) == Some(batch.id)
+    }
+
+    /// Later levels only discard the next batches that they find.
+    fn collects_next_batches(&self) -> bool {
+        self.context.state.rules().lists_own_batches && !self.context.state.rules().explicit_batches
     }
 }

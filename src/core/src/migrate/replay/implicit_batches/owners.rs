@@ -9,18 +9,18 @@ use raftq_types::{
 };
 
 use crate::{
-    context::ApplyContext,
+    context::batches::Batches,
     rows::{
-        batches::{BatchId, BatchOwners},
+        batches::{BatchId, BatchOwners, Lineage},
         keys,
     },
 };
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
     /// Call this before a new job joins its batches. The jobs of one more sample belong with those of the others.
     ///
     /// A job with a unique key but no revision outlives its owner, so a continued batch would keep its old versions.
-    pub fn continue_merged_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
+    pub(in crate::context::batches) fn continue_merged_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
         if spec.groups.is_empty() || spec.unique.is_some() || !self.follows_owner(origin) {
             return;
         }
@@ -37,30 +37,30 @@ impl ApplyContext<'_> {
     }
 
     /// Call this after a new job has joined its batches.
-    pub fn record_owner(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
+    pub(in crate::context::batches) fn record_owner(&mut self, id: JobId, spec: &Spec, origin: Option<Origin>) {
         let is_merge = spec.revision.is_some() && spec.names_a_group();
-        if (spec.groups.is_empty() && !is_merge) || self.state.rules().explicit_batches {
+        if (spec.groups.is_empty() && !is_merge) || self.rules.explicit_batches {
             return;
         }
         let lineage = self.inherited_lineage(origin);
         let owner = lineage.owner.map(|owner| owner.job);
 
         // Each run of a schedule has its own batches, and an owner that merges only its own jobs expects a new one too.
-        if is_merge && lineage.run.is_none() && self.state.rules().descendants_follow_parents {
-            for (_, batch) in self.state.bindings(self.rows, id) {
+        if is_merge && lineage.run.is_none() && self.rules.descendants_follow_parents {
+            for (_, batch) in self.context.state.bindings(self.rows, id) {
                 if let Some(owners) = self.owners_of(batch).filter(|owners| !owners.is_merged && owners.last != owner) {
-                    self.state.changes.put(keys::BatchOwners(batch), BatchOwners { is_merged: true, ..owners });
+                    self.context.state.changes.put(keys::BatchOwners(batch), BatchOwners { is_merged: true, ..owners });
                 }
             }
         }
 
         let Some(owner) = owner else { return };
-        for membership in self.batch_memberships(id).into_iter().filter(|membership| membership.is_in_group()) {
+        for membership in self.index().memberships(id).into_iter().filter(|membership| membership.is_in_group()) {
             let owners = self.owners_of(membership.batch).unwrap_or_default();
             if owners.last != Some(owner) {
                 let unrelated = owners.last.filter(|last| self.share_no_group(*last, owner)).or(owners.unrelated);
                 let first = owners.first.or(Some(owner));
-                self.state.changes.put(
+                self.context.state.changes.put(
                     keys::BatchOwners(membership.batch),
                     BatchOwners { first, last: Some(owner), unrelated, ..owners },
                 );
@@ -68,50 +68,74 @@ impl ApplyContext<'_> {
         }
     }
 
+    /// Call this when a job with this spec and lineage replaces job `id`, which has the `earlier` lineage.
+    pub(in crate::context::batches) fn note_replaced_owner(
+        &mut self,
+        id: JobId,
+        earlier: &Lineage,
+        spec: &Spec,
+        lineage: &Lineage,
+    ) {
+        // A correction by hand is deliberate, whereas two jobs can pick the same key by accident.
+        let is_other_owner = lineage.owner.is_some() && lineage.owner_key() != earlier.owner_key();
+        if is_other_owner && self.context.spec(id).is_some_and(|old| old.revision != spec.revision) {
+            for membership in self.places_of(id).into_iter().filter(|membership| membership.is_counted()) {
+                self.note_overridden_owner(membership.batch, id);
+            }
+        }
+    }
+
     /// Call this when a submission replaces or prunes job `id`.
-    pub fn note_overridden_owner(&mut self, batch: BatchId, id: JobId) {
-        if self.state.rules().explicit_batches {
+    pub(in crate::context::batches) fn note_overridden_owner(&mut self, batch: BatchId, id: JobId) {
+        if self.rules.explicit_batches {
             return;
         }
         let Some(owners) = self.owners_of(batch) else { return };
 
-        let owner = self.first_of_chain(id).and_then(|first| self.state.lineage(self.rows, first).owner);
-        if let Some(owner) = owner.filter(|owner| self.state.is_current_owner(self.rows, owner.job)) {
+        let owner =
+            self.context.first_of_chain(id).and_then(|first| self.context.state.lineage(self.rows, first).owner);
+        if let Some(owner) = owner.filter(|owner| self.context.state.is_current_owner(self.rows, owner.job)) {
             let other = owners.overridden.into_iter().flatten().find(|other| *other != owner.job);
             let overridden = [Some(owner.job), other];
-            self.state.changes.put(keys::BatchOwners(batch), BatchOwners { overridden, ..owners });
+            self.context.state.changes.put(keys::BatchOwners(batch), BatchOwners { overridden, ..owners });
         }
     }
 
     /// Call this when batch `new` follows batch `old`, and so leaves the jobs of its owners behind.
-    pub fn note_abandoned_batch(&mut self, old: BatchId, new: BatchId) {
+    pub(in crate::context::batches) fn note_abandoned_batch(&mut self, old: BatchId, new: BatchId) {
         let Some(owners) = self.owners_of(old).filter(|owners| owners.is_merged) else { return };
 
         // In an owner's own group, its jobs follow it into the new batch.
         let group = self.batch(old).group;
         let is_left_behind = |owner: &JobId| {
-            self.state.is_current_owner(self.rows, *owner)
-                && self.spec(*owner).is_some_and(|spec| !spec.groups.contains(&group))
+            self.context.state.is_current_owner(self.rows, *owner)
+                && self.context.spec(*owner).is_some_and(|spec| !spec.groups.contains(&group))
         };
         let mut left_behind =
             owners.overridden.into_iter().chain([owners.first, owners.last]).flatten().filter(is_left_behind);
         if let Some(owner) = left_behind.next() {
             let overridden = [Some(owner), left_behind.next_back()];
-            self.state.changes.put(keys::BatchOwners(new), BatchOwners { overridden, ..BatchOwners::default() });
+            self.context
+                .state
+                .changes
+                .put(keys::BatchOwners(new), BatchOwners { overridden, ..BatchOwners::default() });
         }
     }
 
-    pub fn forget_owners(&mut self, batch: BatchId) {
+    pub(in crate::context::batches) fn forget_owners(&mut self, batch: BatchId) {
         if self.owners_of(batch).is_some() {
-            self.state.changes.delete(keys::BatchOwners(batch));
+            self.context.state.changes.delete(keys::BatchOwners(batch));
         }
     }
 
     fn owners_of(&self, batch: BatchId) -> Option<BatchOwners> {
-        self.state.rules().descendants_follow_parents.then(|| self.read(keys::BatchOwners(batch)))?
+        self.rules.descendants_follow_parents.then(|| self.context.read(keys::BatchOwners(batch)))?
     }
 
     fn share_no_group(&self, first: JobId, second: JobId) -> bool {
-        self.spec(first).zip(self.spec(second)).is_some_and(|(first, second)| first.groups.is_disjoint(&second.groups))
+        self.context
+            .spec(first)
+            .zip(self.context.spec(second))
+            .is_some_and(|(first, second)| first.groups.is_disjoint(&second.groups))
     }
 }

@@ -11,24 +11,21 @@ use raftq_types::{
 };
 
 use crate::{
-    context::{
-        ApplyContext,
-        batches::{Arrival, arrival},
-    },
+    context::batches::{Arrival, Batches, arrival},
     rows::batches::Batch,
 };
 
-impl ApplyContext<'_> {
+impl Batches<'_, '_> {
     /// Call this after the unique key of a submitted spec has found or repaired a member of the submitter's batches.
-    pub fn reopen_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
+    pub(in crate::context::batches) fn reopen_batches(&mut self, spec: &Spec, origin: Option<Origin>) {
         for batch in self.resubmitted_batches(spec, origin) {
             self.reopen_batch(batch);
         }
     }
 
     /// Keeps the batches of keyed rows open. Otherwise, a table that begins with a new row would leave its others behind.
-    pub fn continue_keyed_batches(&mut self, jobs: &[BatchItem]) {
-        if self.state.rules().explicit_batches {
+    pub(in crate::context::batches) fn continue_keyed_batches(&mut self, jobs: &[BatchItem]) {
+        if self.rules.explicit_batches {
             return;
         }
         let is_keyed_row =
@@ -39,8 +36,13 @@ impl ApplyContext<'_> {
     }
 
     fn reopen_batches_unless_reset(&mut self, spec: &Spec) {
-        let owner = self.owner_of(spec);
-        if spec.groups.iter().filter_map(|group| self.current_batch(group, &owner)).any(|batch| batch.is_reset) {
+        let owner = self.queries().owner_of(spec);
+        if spec
+            .groups
+            .iter()
+            .filter_map(|group| self.queries().current_batch(group, &owner))
+            .any(|batch| batch.is_reset)
+        {
             return;
         }
 
@@ -51,8 +53,12 @@ impl ApplyContext<'_> {
     }
 
     /// Returns the submitter's current batches in the groups in which the spec is a part of a list.
-    pub fn resubmitted_batches(&mut self, spec: &Spec, origin: Option<Origin>) -> Vec<Batch> {
-        let rules = self.state.rules();
+    pub(in crate::context::batches) fn resubmitted_batches(
+        &mut self,
+        spec: &Spec,
+        origin: Option<Origin>,
+    ) -> Vec<Batch> {
+        let rules = self.rules;
         if !rules.resubmissions_reopen_batches || rules.explicit_batches || spec.groups.is_empty() {
             return Vec::new();
         }
@@ -61,24 +67,22 @@ impl ApplyContext<'_> {
         if matches!(origin, Some(Origin::Rerun(_))) || self.sending_run(origin).is_some() {
             return Vec::new();
         }
-        let memberships = self.inherit_from_parent(spec, origin);
-        let inherited: Vec<Arc<str>> =
-            memberships.iter().map(|membership| self.batch(membership.batch).group).collect();
+        let inherited = self.inherited_groups(spec, origin);
 
-        let owner = self.owner_of(spec);
+        let owner = self.queries().owner_of(spec);
         let groups =
             spec.groups.iter().filter(|group| !inherited.contains(group) && arrival(spec, group) == Arrival::Work);
-        groups.filter_map(|group| self.current_batch(group, &owner)).collect()
+        groups.filter_map(|group| self.queries().current_batch(group, &owner)).collect()
     }
 
-    pub fn reopen_batch(&mut self, mut batch: Batch) {
+    pub(in crate::context::batches) fn reopen_batch(&mut self, mut batch: Batch) {
         batch.has_ended = false;
         batch.is_reset = false;
         batch.is_outdated &= batch.is_replaced;
 
         // Neither the idle time nor a callback that is already waiting may end the batch before the next request.
-        batch.last_finished_at = batch.last_finished_at.max(self.wall());
-        batch.last_member = batch.last_member.max(Some(self.state.counters.last_job));
+        batch.last_finished_at = batch.last_finished_at.max(self.context.wall());
+        batch.last_member = batch.last_member.max(Some(self.context.state.counters.last_job));
         self.save_batch(batch);
     }
 }
