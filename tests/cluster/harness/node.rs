@@ -19,7 +19,7 @@ use nix::{
 use super::{
     cli::BINARY,
     wait::{await_stopped, eventually},
-    wires::Wires,
+    wires::{Plug, Wires},
 };
 
 /// These ports are below the kernel's ephemeral range. A port from `bind(0)` would be in that range, so an outgoing
@@ -38,8 +38,8 @@ pub struct Node {
     wall_offset_ms: Mutex<Option<i64>>,
     /// Overrides the binary under test.
     program: Mutex<Option<PathBuf>>,
-    /// The cluster's proxies, and the proxy address at which peers reach this node.
-    wires: Option<(Wires, String)>,
+    /// What identifies this node to the proxies, and the proxy address at which peers reach this node.
+    wires: Option<(Plug, String)>,
     child: Mutex<Option<Child>>,
 }
 
@@ -91,7 +91,7 @@ impl Node {
 
     /// Places a proxy in front of the peer listener.
     pub fn wire(&mut self, wires: &Wires) {
-        self.wires = Some((wires.clone(), wires.start_proxy(self.id, &self.peer)));
+        self.wires = Some((Plug::new(self.id, &self.directory), wires.start_proxy(self.id, &self.peer)));
     }
 
     /// Returns the address that peers connect to.
@@ -124,11 +124,7 @@ impl Node {
     pub fn start_with(&self, arguments: &[&str]) {
         let mut child = self.child.lock().expect("no holder of this lock panics");
         assert!(child.is_none(), "node {} is already running", self.id);
-        let process = self.spawn(arguments);
-        if let Some((wires, _)) = &self.wires {
-            wires.register_process(process.id(), self.id);
-        }
-        *child = Some(process);
+        *child = Some(self.spawn(arguments));
     }
 
     fn spawn(&self, arguments: &[&str]) -> Child {
@@ -138,6 +134,9 @@ impl Node {
         let log = append(&self.log_path());
         let offset = *self.wall_offset_ms.lock().expect("no holder of this lock panics");
         let program = self.program.lock().expect("no holder of this lock panics").clone();
+        let plug = self.wires.as_ref().map(|(plug, _)| plug);
+        let faults = self.preload.iter().map(|library| library.display().to_string());
+        let libraries: Vec<String> = faults.chain(plug.map(|plug| plug.library.clone())).collect();
 
         Command::new(program.unwrap_or_else(|| BINARY.into()))
             .arg("node")
@@ -150,10 +149,11 @@ impl Node {
             .stdout(log.try_clone().expect("a descriptor can be duplicated"))
             .stderr(log)
             .envs(is_unknown.then_some(("RAFTQ_TEST_UNKNOWN_TO_ALL", "yes")))
-            .envs(self.preload.iter().map(|library| ("LD_PRELOAD", library)))
+            .envs((!libraries.is_empty()).then(|| ("LD_PRELOAD", libraries.join(":"))))
+            .envs(plug.map(|plug| ("WIRE_SOURCE", &plug.source)))
             .envs(self.runtime_threads.map(|threads| ("TOKIO_WORKER_THREADS", threads.to_string())))
             .envs(offset.iter().map(|ms| ("RAFTQ_TEST_WALL_OFFSET_MS", ms.to_string())))
-            .envs(self.preload.iter().flat_map(|library| [("LD_PRELOAD", library.clone()), ("FAULTS", self.faults())]))
+            .envs(self.preload.is_some().then(|| ("FAULTS", self.faults())))
             .spawn()
             .expect("the binary can be started")
     }

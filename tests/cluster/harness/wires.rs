@@ -5,23 +5,47 @@
 //!   node 1 ──► wire to 2 ──► peer listener of node 2        node 2 advertises the proxy's address
 //! ```
 //!
-//! A proxy identifies the connecting node by the process that owns the socket. A cut delays bytes instead of resetting
-//! the connection, because a reset would reveal the partition to the nodes. The proxies require neither root nor a
-//! network namespace.
+//! A proxy identifies the connecting node by its source address, which a [`Plug`] sets. A cut delays bytes instead of
+//! resetting the connection, because a reset would reveal the partition to the nodes. The proxies require neither root
+//! nor a network namespace.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     io::{ErrorKind, Read, Write},
-    net::{Shutdown, TcpListener, TcpStream},
+    net::{IpAddr, Ipv4Addr, Shutdown, TcpListener, TcpStream},
+    path::Path,
     sync::{Arc, Mutex, MutexGuard},
     thread,
     time::Duration,
 };
 
-use super::socket_owner::{has_open, peer_socket_name};
+use super::faults::compile_library;
 
 /// The interval at which proxy threads check for partitions and shutdown.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The last byte of a source address in this network is the ID of the connecting node.
+const SOURCE_NETWORK: [u8; 3] = [127, 0, 2];
+
+/// Lets the proxies recognize a process, if it starts with `library` in `LD_PRELOAD` and `source` in `WIRE_SOURCE`.
+///
+/// Looking up the owner of a socket would require root, because nodes and workers hide their descriptors in `/proc`.
+pub struct Plug {
+    pub library: String,
+    pub source: String,
+}
+
+impl Plug {
+    pub fn new(node: u64, directory: &Path) -> Self {
+        let library = directory.join("wires.so");
+        if !library.exists() {
+            compile_library("wires", include_str!("wires.c"), directory);
+        }
+        let [first, second, third] = SOURCE_NETWORK;
+        let source = Ipv4Addr::new(first, second, third, u8::try_from(node).expect("the ID fits in an address"));
+        Self { library: library.display().to_string(), source: source.to_string() }
+    }
+}
 
 /// Shared by the nodes of a cluster and by the test that cuts the wires.
 #[derive(Clone, Default)]
@@ -29,8 +53,6 @@ pub struct Wires(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Maps process IDs to node IDs.
-    processes: BTreeMap<u32, u64>,
     /// The (client, server) pairs whose connections are blocked in both directions.
     cut: BTreeSet<(u64, u64)>,
     stopped: bool,
@@ -46,10 +68,6 @@ impl Wires {
         let target = target.to_owned();
         thread::spawn(move || wires.accept(&listener, node, &target));
         address
-    }
-
-    pub fn register_process(&self, process: u32, node: u64) {
-        self.state().processes.insert(process, node);
     }
 
     /// Cuts the wires between two nodes in both directions.
@@ -98,8 +116,7 @@ impl Wires {
 
     fn connect(&self, near: TcpStream, to: u64, target: &str) {
         near.set_nonblocking(false).expect("a stream can be made blocking");
-        // Only nodes connect here, so an unknown sender is a node that has exited.
-        let Some(from) = self.connecting_node(&near) else { return };
+        let Some(from) = connecting_node(&near) else { return };
         self.wait_while_cut(from, to);
         // If the node is unreachable, close the connection immediately, as a direct connection would fail.
         let Ok(far) = TcpStream::connect(target) else { return };
@@ -110,13 +127,6 @@ impl Wires {
         let wires = self.clone();
         thread::spawn(move || wires.forward(back_from, back_to, from, to));
         self.forward(near, far, from, to);
-    }
-
-    /// Returns the node that opened a local connection.
-    fn connecting_node(&self, accepted: &TcpStream) -> Option<u64> {
-        let socket = peer_socket_name(accepted)?;
-        let processes = self.state().processes.clone();
-        processes.into_iter().find(|(process, _)| has_open(*process, &socket)).map(|(_, node)| node)
     }
 
     /// Blocks while the wire is cut.
@@ -143,4 +153,11 @@ impl Wires {
         let _ = far.shutdown(Shutdown::Both);
         let _ = near.shutdown(Shutdown::Both);
     }
+}
+
+/// Returns `None` if the process that opened the connection has no [`Plug`].
+fn connecting_node(accepted: &TcpStream) -> Option<u64> {
+    let IpAddr::V4(source) = accepted.peer_addr().ok()?.ip() else { return None };
+    let [network @ .., node] = source.octets();
+    (network == SOURCE_NETWORK).then_some(node.into())
 }

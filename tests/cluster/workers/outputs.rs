@@ -9,7 +9,7 @@ use nix::sys::{signal::Signal, statvfs::statvfs};
 use serde_json::json;
 
 use crate::harness::{
-    Cluster, Fault, LATEST_RELEASE, Process, Session, bash, compile_library, eventually,
+    Cluster, Fault, LATEST_RELEASE, Plug, Process, Session, bash, compile_library, eventually,
     output::{assert_same_text, output_directory, seq_output, stored_bytes, wait_for_output_copy},
     upgrade::{released_cluster, restart_with},
 };
@@ -205,8 +205,10 @@ fn partitioned_worker_buffers_output() {
 
     cluster.start_all();
     cluster.settle();
-    let worker = Process::start(&cluster, "worker", &["--server", &proxy, "worker", "-q", "remote", "--slots", "1"]);
-    cluster.wires.register_process(worker.pid(), WORKER);
+    let plug = Plug::new(WORKER, cluster.directory());
+    let variables = [("LD_PRELOAD", &*plug.library), ("WIRE_SOURCE", &*plug.source)];
+    let arguments = ["--server", &proxy, "worker", "-q", "remote", "--slots", "1"];
+    let _worker = Process::start_with(&cluster, "worker", &variables, &arguments);
 
     let session = Session::new(&cluster, "remote");
     let line = "for n in $(seq 0 29); do seq $((n * 10000 + 1)) $((n * 10000 + 10000)); touch part$n; sleep 0.2; done";
