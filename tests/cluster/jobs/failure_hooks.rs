@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Grant, Process, Session, eventually, raftq_ok, stays};
+use crate::harness::{Cluster, Grant, Process, Session, eventually, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -41,8 +41,11 @@ fn failure_hook_receives_job_and_cause() {
 
     let client = cluster.client();
     eventually("the hook has failed", SOON, || (client.list("status=buried").len() == 4).then_some(()));
-    let before = client.list("").len();
-    stays("a failed hook triggers no further hook", Duration::from_secs(1), || client.list("").len() == before);
+
+    // Hooks are submitted in the order of the failures, so a hook for the failed hook would precede this one.
+    raftq_ok(&cluster, &["submit", "--on-failure-run", "true", "--shell", "exit 6"]);
+    eventually("the last hook has run", SOON, || (client.list("status=success").len() == 2).then_some(()));
+    assert_eq!(client.list("").len(), 7, "a failed hook triggers no further hook");
 }
 
 #[test]

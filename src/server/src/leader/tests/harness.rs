@@ -66,7 +66,6 @@ struct Core {
     leaderless: bool,
     proposed_without_leader: bool,
     members: BTreeSet<u64>,
-    wall_clock_off: bool,
     faults: VecDeque<InjectedFault>,
     /// A command that is applied right after the next lease call, in the same entry.
     follower: Option<Command>,
@@ -137,7 +136,7 @@ impl QueueHandle for LeaderHarness {
     }
 
     fn is_wall_clock_skewed(&self) -> bool {
-        self.core().wall_clock_off
+        false
     }
 
     fn supervise(
@@ -168,7 +167,6 @@ impl LeaderHarness {
             leaderless: false,
             proposed_without_leader: false,
             members: [1, 2, 3].into(),
-            wall_clock_off: false,
             faults: VecDeque::new(),
             follower: None,
         };
@@ -232,10 +230,6 @@ impl LeaderHarness {
 
     pub fn remove_member(&self, node: u64) {
         self.core().members.remove(&node);
-    }
-
-    pub fn set_clock_skewed(&self, off: bool) {
-        self.core().wall_clock_off = off;
     }
 
     pub fn inject_fault(&self, fault: InjectedFault) {

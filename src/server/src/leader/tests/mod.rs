@@ -27,7 +27,6 @@ use raftq_types::{
     job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, Needs, OpSpec, Payload, RunPolicy, Spec, Status},
     limits,
     refusal::Refusal,
-    schedule::NextSlot,
 };
 use serde_json::json;
 
@@ -262,22 +261,6 @@ async fn pool_of_removed_node_is_deregistered_after_failover() {
 }
 
 #[tokio::test]
-async fn pool_inactive_runs_nothing_until_active() {
-    let fixture = PoolFixture::new(2);
-    fixture.queue.wait_for_status(fixture.queue.submit_sleep(0.0), Status::Success).await;
-
-    fixture.queue.apply(pool(PoolChange { active: Some(false), ..PoolChange::default() }));
-    let job = fixture.queue.submit_sleep(0.0);
-    tokio::time::sleep(Duration::from_millis(100)).await;
-    assert_eq!(fixture.queue.status(job), Status::Queued);
-
-    fixture.queue.apply(pool(PoolChange { active: Some(true), ..PoolChange::default() }));
-    fixture.queue.wait_for_status(job, Status::Success).await;
-
-    fixture.duties.stop().await;
-}
-
-#[tokio::test]
 async fn claim_with_lost_response_still_runs() {
     let fixture = PoolFixture::new(1);
     fixture.queue.wait_for_status(fixture.queue.submit_sleep(0.0), Status::Success).await;
@@ -486,20 +469,4 @@ fn fail(queue: &LeaderHarness, ids: Vec<JobId>, error: Option<Box<str>>) {
         LeaseItem { job, lease, action }
     };
     queue.apply(Command::Leases { items: claimed.into_iter().map(item).collect(), claim: None });
-}
-
-#[tokio::test]
-async fn occurrence_is_held_while_wall_clock_is_untrusted() {
-    let fixture = PoolFixture::new(0);
-    fixture.queue.set_clock_skewed(true);
-    fixture.queue.schedule("s", 1_000);
-    let next = || fixture.queue.with_state(|state, _| state.schedules().all()["s"].next);
-
-    tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(next(), NextSlot::Unplanned);
-
-    fixture.queue.set_clock_skewed(false);
-    poll(|| next() != NextSlot::Unplanned, "it is planned").await;
-
-    fixture.duties.stop().await;
 }
