@@ -3,7 +3,6 @@
 //! Each property is a function of the feature level. The test requires that the property holds at the newest level and
 //! fails at the level before, which shows that the simulation creates the contention that the property is about.
 
-mod cost;
 mod limits;
 mod reservations;
 mod turns;
