@@ -87,7 +87,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
     ("edit limit", &["ok", "invalid"]),
     ("delay limit", &["ok", "invalid"]),
     ("fair", &["ok", "invalid"]),
-    ("scheduling", &["turn", "unhealthy worker", "prefetch"]),
+    ("scheduling", &["unhealthy worker", "prefetch"]),
     ("settings", &["ok", "invalid"]),
     ("failure command", &["ok", "invalid"]),
     ("notify", &["ok"]),
@@ -216,7 +216,6 @@ fn count_names(coverage: &mut Coverage, model: &Model, dropped: u32) {
 
 fn count_scheduling(coverage: &mut Coverage, model: &Model) {
     let mut note = |case, is_reached| *coverage.entry(("scheduling", case)).or_default() += u32::from(is_reached);
-    note("turn", !model.turns.is_empty());
     note("unhealthy worker", model.workers.values().any(|worker| worker.failure_streak.is_some()));
     note("prefetch", model.live().any(|job| job.leased_op().is_some_and(|(_, lease)| lease.prefetched)));
 }

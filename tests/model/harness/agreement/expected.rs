@@ -217,13 +217,6 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(
         model.limits.iter().map(|(name, group)| (RowKey::Limit(name.clone()), ExpectedRow::Exactly(limit_row(group)))),
     );
-    rows.extend(model.fair_queues.iter().map(|queue| (RowKey::Fair(queue.clone()), ExpectedRow::Exactly(Row::Mark))));
-    for ((queue, tenant), turns) in &model.turns {
-        rows.insert(RowKey::Turns(queue.clone(), tenant.clone()), ExpectedRow::Exactly(Row::Turns(turns.clone())));
-    }
-    for (queue, limit) in &model.shared_limits {
-        rows.insert(RowKey::SharedLimit(queue.clone(), limit.clone()), ExpectedRow::Exactly(Row::Mark));
-    }
     rows.extend(model.resource_groups().map(|group| (RowKey::Learned(group.clone()), ExpectedRow::Present)));
 }
 

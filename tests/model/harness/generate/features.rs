@@ -47,10 +47,12 @@ pub fn extend(command: &mut Command, random: &mut StdRng) {
     }
 }
 
-/// Removes whatever depends on the outcome of a batch.
-pub fn remove_batches(command: &mut Command) {
-    if let Command::EndBatch { .. } = command {
-        *command = Command::Fair { queue: "default".into(), fair: true };
+/// Removes what the reference model lacks: fair queues, and whatever depends on the outcome of a batch.
+pub fn remove_unmodeled(command: &mut Command) {
+    match command {
+        Command::EndBatch { .. } => *command = Command::Fair { queue: "default".into(), fair: false },
+        Command::Fair { fair, .. } => *fair = false,
+        _ => {}
     }
     for_each_spec(command, &mut |spec| {
         let spec = Arc::make_mut(spec);

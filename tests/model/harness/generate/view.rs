@@ -19,8 +19,8 @@ use crate::harness::{
 
 pub trait StateView {
     fn level(&self) -> FeatureLevel;
-    /// Whether the commands can refer to the outcome of a batch. The model has no batches.
-    fn has_batches(&self) -> bool;
+    /// Whether the commands can use fair queues and the outcome of a batch, which the model lacks.
+    fn has_all_features(&self) -> bool;
     fn index(&self) -> Index;
     fn last_job(&self) -> JobId;
     fn last_lease(&self) -> LeaseId;
@@ -58,7 +58,7 @@ impl StateView for Model {
         FeatureLevel::NEWEST
     }
 
-    fn has_batches(&self) -> bool {
+    fn has_all_features(&self) -> bool {
         false
     }
 
@@ -108,7 +108,7 @@ impl StateView for Replica {
         self.state.level()
     }
 
-    fn has_batches(&self) -> bool {
+    fn has_all_features(&self) -> bool {
         true
     }
 

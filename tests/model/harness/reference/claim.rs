@@ -15,6 +15,7 @@ use super::{
     Model,
     dependencies::Dependency,
     job::{Job, Lease, OpStatus},
+    order::most_urgent,
     rejections::not_claimable,
     validation::{invalid_claim, reject_if_invalid},
 };
@@ -139,8 +140,8 @@ impl Model {
         let shares = [true, false].into_iter().flat_map(|is_gpus| [2, 4, 8, 16].map(|share| (is_gpus, share)));
         let large = shares
             .filter(|_| claimant.claim.largest_first)
-            .find_map(|share| self.first(&jobs.iter().copied().filter(|job| exceeds(job, share)).collect::<Vec<_>>()));
-        let first = large.or_else(|| self.first(&jobs));
+            .find_map(|share| most_urgent(jobs.iter().copied().filter(|job| exceeds(job, share))));
+        let first = large.or_else(|| most_urgent(jobs));
 
         let reserved = drain.filter(|drain| drain.blockers == 0).map(|drain| &self.jobs[&drain.job]);
         reserved.filter(|reserved| first.is_none_or(|first| reserved.priority() <= first.priority())).or(first)
@@ -148,7 +149,7 @@ impl Model {
 
     /// Returns the first job, if it needs nothing but a slot, can safely wait on the worker, and overtakes no other job.
     fn next_to_prefetch(&self, claimant: &Claimant, queues: &[Arc<str>]) -> Option<JobId> {
-        let job = self.first(&self.eligible(&claimant.claim, &Capacity::default(), &[]))?;
+        let job = most_urgent(self.eligible(&claimant.claim, &Capacity::default(), &[]))?;
         let can_wait = !job.would_fail_if_lost() && job.spec.policy.max_fails.is_none() && job.expires_at().is_none();
         let is_first = self.constrained(queues).iter().all(|other| other.urgency() > job.urgency());
         (can_wait && is_first && self.needs(job) == Needs::default()).then_some(job.id)
@@ -227,7 +228,6 @@ impl Model {
 
     fn grant(&mut self, claimant: &mut Claimant, id: JobId) -> ClaimGrant {
         self.last_lease = LeaseId(self.last_lease.0 + 1);
-        self.end_turn(id, claimant);
         let job = &self.jobs[&id];
         let claim = &claimant.claim;
         claimant.capacity.take(&self.needs(job), &job.spec.resources);

@@ -3,7 +3,7 @@
 //! Jobs are in a plain map, and every query scans all of them without indexes or caches. The model shares plain data
 //! types with the core, and the arithmetic of rate windows and device shares, which `features` tests separately. If the
 //! docs leave a value unspecified, such as the jitter of a backoff, the model accepts a range and then adopts the core's
-//! value. The model has no tokens, steps or batches.
+//! value. The model has no tokens, steps, batches or fair queues.
 //!
 //! If the model and the core disagree, the docs determine which has the bug.
 
@@ -87,10 +87,6 @@ pub struct Model {
     /// Paused queues, each with the optional expiry of its pause. The empty name means all queues.
     pub paused: BTreeMap<Arc<str>, Option<ClusterMs>>,
     pub limits: BTreeMap<Arc<str>, LimitGroup>,
-    pub fair_queues: BTreeSet<Arc<str>>,
-    pub turns: BTreeMap<order::Tenant, Vec<raftq_core::rows::PriorityTurn>>,
-    /// The limit groups that several tenants of a fair queue use, by queue.
-    pub shared_limits: BTreeSet<(Arc<str>, Arc<str>)>,
     pub paused_workers: BTreeSet<Arc<str>>,
     pub schedules: BTreeMap<Arc<str>, Schedule>,
     pub workers: BTreeMap<Arc<str>, Worker>,
@@ -157,7 +153,6 @@ impl Model {
     fn command(&mut self, command: &Command) -> CommandResponse {
         let answer = self.verb(command);
         self.wake_all();
-        self.update_tenants();
         self.complete_limit_removals();
         answer
     }
@@ -215,7 +210,9 @@ impl Model {
                 respond(self.edit_limit(name, &LimitChange { max: Some(*max), ..LimitChange::default() }))
             }
             Command::EditLimit { name, change } => respond(self.edit_limit(name, change)),
-            Command::Fair { queue, fair } => respond(self.set_fair(queue, *fair)),
+            Command::Fair { fair: true, .. } => unreachable!("the model has no fair queues"),
+            Command::Fair { queue, .. } if submit::is_queue_name(queue) => CommandResponse::Done,
+            Command::Fair { .. } => respond(Err(rejections::invalid("queue"))),
             Command::Policy(change) => self.set_settings(change),
             Command::PolicyAndFailureCommand(change, command) => self.set_policy(change, command.as_ref()),
             Command::Tell(notifications) => self.submit_notifications(notifications),

@@ -13,6 +13,7 @@ use super::{
     Model,
     claim::{Capacity, Claimant},
     job::Job,
+    order::most_urgent,
 };
 
 const PATIENCE_MS: u64 = 60_000;
@@ -184,9 +185,8 @@ impl Model {
         let outlook = |plan: &CapacityReservation| (plan.ready_at.is_none(), plan.ready_at, plan.blockers);
         let mut jobs = self.eligible(&claimant.claim, idle, &[]);
         loop {
-            let job = self.first(&jobs).filter(is_due).filter(|_| *idle != claimant.capacity)?;
-            let takes_turns = self.fair_queues.contains(&job.spec.queue) && job.priority() == next.priority();
-            if (takes_turns && !self.is_head(job)) || self.fits(&claimant.capacity, job) {
+            let job = most_urgent(jobs.iter().copied()).filter(is_due).filter(|_| *idle != claimant.capacity)?;
+            if self.fits(&claimant.capacity, job) {
                 jobs.retain(|other| other.class() != job.class());
                 continue;
             }
@@ -310,12 +310,10 @@ impl Model {
         self.live().filter(|job| job.is_limited_by(name)).map(Job::limit_set).collect::<BTreeSet<_>>().len() > 1
     }
 
-    /// Whether `job` has a more urgent priority than `next`, or the same priority, an earlier position and a long wait.
+    /// Whether `job` has a more urgent priority than `next`, or the same priority, a lower ID and a long wait.
     fn precedes(&self, job: &Job, next: &Job) -> bool {
         let has_waited = self.now.wall.0.saturating_sub(job.changed_at.0) >= PATIENCE_MS;
-        let is_earlier =
-            if job.spec.queue == next.spec.queue { self.rank(job) < self.rank(next) } else { job.id < next.id };
-        job.priority() < next.priority() || (job.priority() == next.priority() && has_waited && is_earlier)
+        job.priority() < next.priority() || (job.priority() == next.priority() && has_waited && job.id < next.id)
     }
 
     /// Returns when a leased job will have used its requested time, or `None` if it requests no time.

@@ -20,6 +20,5 @@ impl Model {
         self.live_ids(|job| job.leased_op().is_some()).into_iter().for_each(|id| self.lose(id));
         self.check_changed_jobs();
         self.wake_all();
-        self.update_tenants();
     }
 }

@@ -183,8 +183,8 @@ impl RequestBuilder {
         if let Some(random) = self.features.as_mut().filter(|_| state.rules().unified_placement) {
             features::extend(&mut command, random);
         }
-        if !state.has_batches() {
-            features::remove_batches(&mut command);
+        if !state.has_all_features() {
+            features::remove_unmodeled(&mut command);
         }
         command
     }
