@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import base64
 import json
-import os
-import pathlib
 import subprocess
 import time
 import urllib.request
@@ -14,6 +12,9 @@ from typing import Any
 from local_cluster import reserve_port
 from polling import TIMEOUT_S, until
 
+# The full browser spends CPU time on its own interface, even in headless mode. The command on PATH is a wrapper,
+# which would leave the browser running when it is killed.
+PROGRAM = "/usr/lib/chromium/chromium-headless-shell"
 ELEMENT_KEY = "element-6066-11e4-a52e-4f735466cecf"
 ENTER, ESCAPE, LEFT, DOWN = "\ue007", "\ue00c", "\ue012", "\ue015"
 
@@ -34,16 +35,14 @@ def send_json(method: str, url: str, body: object = None) -> Any:
 
 
 class Browser:
-    def __init__(self, profile: pathlib.Path, *extra_flags: str) -> None:
+    def __init__(self, *extra_flags: str) -> None:
         self._reservation = reserve_port("127.0.0.1")
         port = self._reservation.getsockname()[1]
         self._driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL)
 
-        flags = ["--headless=new", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking"]
-        flags += ["--disable-component-update", "--disable-sync", f"--user-data-dir={profile}", *extra_flags]
-        if os.geteuid() == 0:
-            flags.append("--no-sandbox")
-        capabilities = {"goog:chromeOptions": {"args": flags}, "goog:loggingPrefs": {"browser": "ALL"}}
+        # The sandbox works neither as root nor without user namespaces, and the browser loads only the pages under test.
+        flags = ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-dev-shm-usage", *extra_flags]
+        capabilities = {"goog:chromeOptions": {"binary": PROGRAM, "args": flags}, "goog:loggingPrefs": {"browser": "ALL"}}
         capabilities["timeouts"] = {"script": 90_000}
 
         base = f"http://127.0.0.1:{port}"

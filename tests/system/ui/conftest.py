@@ -13,9 +13,9 @@ from page import INSTRUMENTATION, Page
 
 
 @pytest.fixture(scope="session")
-def browser(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Browser]:
+def browser() -> Iterator[Browser]:
     other_site = f"--host-resolver-rules=MAP other-site.test {HOST}"
-    with contextlib.closing(Browser(tmp_path_factory.mktemp("browser"), other_site)) as browser:
+    with contextlib.closing(Browser(other_site)) as browser:
         browser.move_to_noon()
         browser.devtools("Page.addScriptToEvaluateOnNewDocument", source=INSTRUMENTATION)
         yield browser
