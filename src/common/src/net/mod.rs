@@ -24,8 +24,6 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-#[cfg(feature = "node")]
-pub use self::socket_owner::socket_inode;
 pub use self::{
     authority::{Authority, socket_path},
     connection::NodeConnection,

@@ -90,12 +90,6 @@ pub fn check_support(listener: SocketAddr) -> Result<(), OwnerError> {
     own.ok_or_else(|| io::Error::from(io::ErrorKind::Unsupported))?.owner().map(drop)
 }
 
-/// Returns the inode of the socket at `source` that is connected to `target`. The cluster tests use it to find the
-/// process that opened a connection.
-pub fn socket_inode(source: SocketAddr, target: SocketAddr) -> io::Result<Option<u32>> {
-    Ok(find_socket(source, target)?.map(|socket| socket.inode))
-}
-
 impl SocketInfo {
     fn owner(&self) -> Result<Uid, OwnerError> {
         if Some(self.uid) == *UNMAPPED_UID { Err(OwnerError::Unmapped) } else { Ok(self.uid) }
