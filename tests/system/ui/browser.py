@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import json
+import os
 import subprocess
 import time
 import urllib.request
@@ -40,8 +41,9 @@ class Browser:
         port = self._reservation.getsockname()[1]
         self._driver = subprocess.Popen(["chromedriver", f"--port={port}"], stdout=subprocess.DEVNULL)
 
-        # The sandbox works neither as root nor without user namespaces, and the browser loads only the pages under test.
-        flags = ["--no-sandbox", "--disable-gpu", "--disable-quic", "--disable-dev-shm-usage", *extra_flags]
+        flags = ["--disable-gpu", "--disable-quic", "--disable-dev-shm-usage", *extra_flags]
+        if os.geteuid() == 0:
+            flags.append("--no-sandbox")
         capabilities = {"goog:chromeOptions": {"binary": PROGRAM, "args": flags}, "goog:loggingPrefs": {"browser": "ALL"}}
         capabilities["timeouts"] = {"script": 90_000}
 
