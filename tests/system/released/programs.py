@@ -99,8 +99,9 @@ def run_typescript(tree: Path) -> Results:
 
     # The guides are compiled together, so the intended type errors of one would keep the others from running.
     guides = package / "test/guides.test.js"
-    unchecked = '(page === "guides/workflows.md" ? "// @ts-nocheck\\n" : "") + guideProgram(page));'
-    guides.write_text(guides.read_text().replace("guideProgram(page));", unchecked))
+    removed = "compensation: true|compensateOnCancel: true"
+    marked = f'guideProgram(page).replace(/^.*({removed}).*$/gm, "// @ts-expect-error\\n$&"));'
+    guides.write_text(guides.read_text().replace("guideProgram(page));", marked))
 
     manual = "--test-name-pattern=^(run_quick_start|run_testing_example|run_real_node_example|generate_types)_"
     return {**run_node_tests(package, "guides"), **run_node_tests(package, "package", manual)}
