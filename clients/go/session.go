@@ -124,7 +124,7 @@ func (s *session) workerPath() string { return "/v1/workers/" + url.PathEscape(s
 func (s *session) stayRegistered(ctx context.Context) {
 	path := s.workerPath()
 	registration := map[string]any{
-		"kind": "go", "host": s.claim.Worker.Host, "pid": s.claim.Worker.PID, "slots": s.config.Slots,
+		"kind": "go", "host": s.claim.Worker.Host, "pid": s.claim.Worker.PID, "instance": randomHex(16), "slots": s.config.Slots,
 		"queues": s.claim.Queues, "kinds": s.claim.Kinds, "ttl_ms": registrationTTL.Milliseconds(),
 	}
 	for ctx.Err() == nil {

@@ -87,7 +87,12 @@ func (s *step) execute(ctx context.Context) {
 		} else if result == nil {
 			result = s.endAttempt(errGoexit)
 		}
-		s.call.run.update(func() { s.finish(*result) })
+		s.call.run.update(func() {
+			if s.undo != nil {
+				s.call.run.undoableFunctions--
+			}
+			s.finish(*result)
+		})
 	}()
 
 	ctx = context.WithValue(ctx, enclosingStepKey{}, s.Name)
@@ -210,6 +215,9 @@ func (s *step) begin() {
 func (s *step) launch() {
 	c, r := s.call, s.call.run
 	s.phase, s.startedAt = phaseExecuting, time.Now()
+	if s.undo != nil {
+		r.undoableFunctions++
+	}
 	if !s.isAnnounced {
 		s.after(announcementDelay, func() { r.needsAnnouncement = true })
 	}

@@ -10,14 +10,16 @@ import (
 )
 
 const (
-	maxNamedSteps = 10
-	repairHint    = "roll back, branch on raftq.Changed, or use `raftq retry --from` or `raftq retry --accept-code`"
+	maxNamedSteps  = 10
+	repairHint     = "roll back, branch on raftq.Changed, or use `raftq retry --from` or `raftq retry --accept-code`"
+	undoRepairHint = "deploy code that matches them, as by a rollback, or skip the remaining undos with `raftq cancel --force`"
 )
 
 // replayProgress makes a replay repeat its history before anything new happens.
 type replayProgress struct {
 	// required has the uncalled steps without which the run cannot continue, and uncalled has the optional ones too.
 	required, uncalled map[string]bool
+	nameByOrder        map[uint64]string
 	// heldCalls counts the undecided calls that wait for the replay to catch up.
 	heldCalls int
 	// changes has a function with the answer for each name.
@@ -71,6 +73,7 @@ func (r *workflowRun) expectHistory() {
 		expect(name, r.isUndoReplay && needsUndo || !r.attempt.replay.Undoing && !stored.Optional, stored.Status == stepAbandoned)
 		r.hasWaited = r.hasWaited || stored.Type != stepRun && !stored.isNew()
 		if stored.hasOutcome() {
+			r.nameByOrder[stored.Order] = name
 			s.expected, s.liveOrder = append(s.expected, stored.Order), max(s.liveOrder, stored.Order+1)
 		}
 	}
@@ -147,7 +150,11 @@ func (r *workflowRun) diverge(difference string, steps map[string]bool) {
 	slices.Sort(names)
 	names = names[:min(len(names), maxNamedSteps)]
 
-	r.divergence = &divergence{names, truncateText(fmt.Sprintf("the handler %s %q; %s", difference, names, repairHint))}
+	hint := repairHint
+	if r.attempt.replay.Undoing {
+		hint = undoRepairHint
+	}
+	r.divergence = &divergence{names, truncateText(fmt.Sprintf("the handler %s %q; %s", difference, names, hint))}
 	r.attempt.task.dropHeldUpdates()
 	r.end(ErrSuspended, leaseCall{})
 }

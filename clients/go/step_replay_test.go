@@ -43,6 +43,51 @@ func TestUndo_WrappedStepError_GetsTypedResultsAndTheValuesOfTheStepsContext(t *
 	assertEqual(t, []string{receive(t, undone), receive(t, undone)}, []string{"<nil>", "[a] acme"})
 }
 
+func TestUndo_FunctionOutlastsItsStep_FollowsTheFunction(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	events := make(chan string, 2)
+	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		book := func(ctx context.Context) (string, error) {
+			<-ctx.Done()
+			time.Sleep(200 * time.Millisecond) // An undo that does not wait gets the time to overtake this function.
+			events <- "booked"
+			return "", nil
+		}
+		undo := raftq.Undo(func(context.Context, *string) error { events <- "undone"; return nil })
+		return raftq.StepWith(ctx, "book", book, undo, raftq.StepTimeLimit(time.Millisecond))
+	})
+
+	e.awaitFailure(e.submitFlow(""))
+	assertEqual(t, []string{receive(t, events), receive(t, events)}, []string{"booked", "undone"})
+}
+
+func TestReplay_TimerHasWonAgainstAStep_TakesTheSamePath(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	e.workOnFlowsWith(time.Hour, func(ctx context.Context, task *raftq.Task[string]) (string, error) {
+		notified := make(chan struct{})
+		card := inBackground(func() error {
+			return errorOf(raftq.Step(ctx, "card", func(context.Context) (any, error) { <-notified; return nil, nil }))
+		})
+		select {
+		case err := <-card:
+			_, _ = new(stepLog).step(ctx, "notify", nil)
+			return "card", err
+		case <-time.After(300 * time.Millisecond):
+		}
+
+		_, _ = new(stepLog).step(ctx, "notify", nil)
+		close(notified)
+		if err := <-card; err != nil || task.Attempt > 1 {
+			return "timer", err
+		}
+		return "", raftq.Snooze(0)
+	})
+
+	assertEqual(t, must(e.submitFlow("").Wait(e.ctx)), "timer")
+}
+
 func TestWaitFor_DeadlineBeyondThePendingWorkTimeout_Expires(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)

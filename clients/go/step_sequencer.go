@@ -31,6 +31,10 @@ type stepSequencer struct {
 	isLive bool
 	// failureTicks is how long a failure waits for other branches to call their steps, before it unwinds them.
 	failureTicks int
+	// branchTicks is how long a branch's outcome waits for the earlier outcome of a required step.
+	branchTicks int
+	// hasWaitedInVain limits the cost of steps that a deploy has reordered to one such wait.
+	hasWaitedInVain bool
 
 	isDelivering           bool
 	lastReceiver           callerKind
@@ -70,7 +74,10 @@ func (s *stepSequencer) tick() {
 	s.handoffTicks = max(s.handoffTicks-1, 0)
 }
 
-func (s *stepSequencer) quietPeriod() int {
+func (s *stepSequencer) quietPeriod(c *stepCall) int {
+	if c.caller == callerBranch && c.stored != nil && !s.hasWaitedInVain {
+		return max(concurrentQuietTicks, s.branchTicks)
+	}
 	if s.isConcurrent {
 		return concurrentQuietTicks
 	}
@@ -106,6 +113,7 @@ func (s *stepSequencer) dispatch() {
 	for len(s.queue) > 0 && !s.isDelivering && s.handoffTicks == 0 && s.isDue(s.queue[0]) {
 		c := s.queue[0]
 		s.queue = s.queue[1:]
+		s.hasWaitedInVain = s.hasWaitedInVain || s.branchTicks > 0 && len(s.expected) > 0 && s.position(c) > s.expected[0]
 		s.isLive = s.position(c) >= s.liveOrder
 		passed, _ := slices.BinarySearch(s.expected, s.position(c)+1)
 		s.expected = s.expected[passed:]
@@ -119,5 +127,5 @@ func (s *stepSequencer) isDue(c *stepCall) bool {
 	if c.stored.hasFailed() && (s.isConcurrent && s.ticksSinceCall < concurrentQuietTicks || s.ticksSinceCall < s.failureTicks) {
 		return false
 	}
-	return len(s.expected) == 0 || s.position(c) <= s.expected[0] || s.quietTicks >= s.quietPeriod()
+	return len(s.expected) == 0 || s.position(c) <= s.expected[0] || s.quietTicks >= s.quietPeriod(c)
 }

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sort"
 )
 
 // An undoContext also has the values that middleware and the handler gave to the step that is being undone.
@@ -20,7 +21,7 @@ func (c undoContext) Value(key any) any {
 
 // runUndos follows the replay that has supplied the undos. It runs them as the steps of another run, and returns that run.
 func (r *workflowRun) runUndos() *workflowRun {
-	steps, canUndo := r.collectUndos()
+	steps, missing, canUndo := r.collectUndos()
 	if !canUndo {
 		return r
 	}
@@ -42,19 +43,26 @@ func (r *workflowRun) runUndos() *workflowRun {
 	r.update(func() { next.reached = maps.Clone(r.reached) })
 	next.run(observeHandler(undoAll))
 	next.outcome.Result = nil
+	next.update(func() {
+		if next.outcome.Outcome == "success" && len(missing) > 0 {
+			next.endCause = ErrSuspended
+			next.diverge("does not supply the undos of the steps", missing)
+		}
+	})
 	return next
 }
 
-// collectUndos returns the steps to undo, latest first. If it returns false, it has set the outcome of the run.
-func (r *workflowRun) collectUndos() (steps []*step, canUndo bool) {
+// collectUndos returns the steps to undo, latest first, up to the first missing undo. If it returns false, it has set the
+// outcome of the run.
+func (r *workflowRun) collectUndos() (steps []*step, missing map[string]bool, canUndo bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if cause := context.Cause(r.jobContext); cause != nil {
 		r.endCause, r.outcome = cause, handlerOutcome(r.jobContext, nil, cause)
-		return nil, false
+		return nil, nil, false
 	}
 	if r.mustResume {
-		return nil, false
+		return nil, nil, false
 	}
 
 	for name, s := range r.steps {
@@ -71,10 +79,10 @@ func (r *workflowRun) collectUndos() (steps []*step, canUndo bool) {
 		}
 	}
 
-	if r.isBehind() {
-		r.endCause = ErrSuspended
-		r.diverge("does not supply the undos of the steps", r.required)
-	}
 	slices.SortFunc(steps, func(a, b *step) int { return cmp.Compare(b.undoneRecord.Position, a.undoneRecord.Position) })
-	return steps, !r.isBehind()
+	for name := range r.required {
+		count := sort.Search(len(steps), func(i int) bool { return steps[i].undoneRecord.Position < r.history.steps[name].Position })
+		steps = steps[:count]
+	}
+	return steps, maps.Clone(r.required), true
 }

@@ -128,12 +128,14 @@ func (r *workflowRun) wakeUpAt(due time.Time) {
 // isBlocked reports whether the handler's calls can only continue with a wait.
 func (r *workflowRun) isBlocked() bool {
 	isReleasing := r.heldCalls > 0 && !r.holdsSteps()
-	return len(r.undecided) > 0 && !isReleasing && len(r.running) == 0 && len(r.finished) == 0 && !r.isRecording && r.sequencer.isIdle()
+	return len(r.undecided) > 0 && !isReleasing && !r.isBusy() && len(r.finished) == 0 && !r.isRecording && r.sequencer.isIdle()
 }
+
+func (r *workflowRun) isBusy() bool { return len(r.running) > 0 || r.undoableFunctions > 0 }
 
 // defersWaits reports whether new waits should open with the suspension, which saves a commit.
 func (r *workflowRun) defersWaits() bool {
-	if len(r.running) > 0 || r.isInDoubt() || r.isWorthLingering() {
+	if r.isBusy() || r.isInDoubt() || r.isWorthLingering() {
 		return false
 	}
 	_, excess := splitSteps(r.newWaits)
@@ -213,7 +215,7 @@ func (r *workflowRun) startFollowing() {
 
 	wait, yields := longPollDuration, false
 	switch {
-	case len(r.running) > 0:
+	case r.isBusy():
 	case !r.isInDoubt():
 		if wait = min(time.Until(r.lingersUntil()), lingerPeriod); wait <= settlePeriod || r.isContended {
 			return

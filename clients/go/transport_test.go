@@ -229,7 +229,14 @@ func TestCall_NoLeaderAndForeignAddress_ReportsNoLeader(t *testing.T) {
 		return nil
 	}}
 
-	assertIs(t, must(raftq.NewClient(config)).Do(context.Background(), "GET", "/v1/queues", nil, nil), raftq.ErrNoLeader)
+	// On a slow machine, the deadline can pass before the third try.
+	var err error
+	eventually(t, func() bool {
+		tries.Store(0)
+		err = must(raftq.NewClient(config)).Do(context.Background(), "GET", "/v1/queues", nil, nil)
+		return tries.Load() > 2
+	})
+	assertIs(t, err, raftq.ErrNoLeader)
 }
 
 func TestDo_LongPoll_ExtendsTheTry(t *testing.T) {

@@ -63,6 +63,8 @@ type workflowRun struct {
 	functionCancels []context.CancelFunc
 	failedSteps     []string
 	cleanupTimer    *time.Timer
+	// undoableFunctions counts the running functions of steps with an undo, even after a timeout or a lost race.
+	undoableFunctions int
 	// isUndoReplay means that the handler runs only to supply the undos of its steps.
 	isUndoReplay bool
 	// hasWaited means that an earlier run has stored a wait, and hasSubmitted that this run has sent something outside steps.
@@ -143,12 +145,14 @@ func (r *workflowRun) run(handler HandlerFunc) (extraPatience time.Duration) {
 	}
 
 	for r.isRecording || !r.isDetached && r.isExecuting() {
-		r.mu.Unlock()
-		<-r.changed
-		r.mu.Lock()
+		r.awaitChange()
 	}
-
 	r.detach()
+
+	// Any other outcome can lead to the undos, on any worker, and none of them may overtake the function of its step.
+	for r.outcome.Outcome != "success" && r.undoableFunctions > 0 {
+		r.awaitChange()
+	}
 	return r.extraPatience
 }
 
@@ -157,7 +161,7 @@ func (w *workflow) newRun(isUndoReplay bool) *workflowRun {
 		workflow: w, ended: make(chan struct{}), changed: make(chan struct{}, 1),
 		steps: map[string]*step{}, undecided: map[*stepCall]bool{}, isUndoReplay: isUndoReplay,
 		recordState:    recordState{reached: map[string]bool{}},
-		replayProgress: replayProgress{required: map[string]bool{}, uncalled: map[string]bool{}},
+		replayProgress: replayProgress{required: map[string]bool{}, uncalled: map[string]bool{}, nameByOrder: map[uint64]string{}},
 	}
 	ctx, cancel := context.WithCancelCause(w.jobContext)
 	r.handlerContext, r.cancelHandler = context.WithValue(ctx, workflowRunKey{}, r), cancel
@@ -230,6 +234,12 @@ func (r *workflowRun) unlock() {
 	notify(r.changed)
 }
 
+func (r *workflowRun) awaitChange() {
+	r.mu.Unlock()
+	defer r.mu.Lock()
+	<-r.changed
+}
+
 // interruptHandler stops a handler that has outlasted its run. It might be waiting for a result that will never come.
 func (r *workflowRun) interruptHandler() {
 	if r.isDetached {
@@ -267,6 +277,10 @@ func (r *workflowRun) dispatch() {
 
 	if s.failureTicks = 0; r.patience > 0 && r.isBehind() {
 		s.failureTicks = int(r.doubtPeriod() / tickInterval)
+	}
+	// A branch can be on its way to an earlier step, as after its timer has won against the step that is next in the queue.
+	if s.branchTicks = 0; len(s.expected) > 0 && r.required[r.nameByOrder[s.expected[0]]] {
+		s.branchTicks = int(r.quietUntil(r.doubtPeriod()).Sub(r.quietSince) / tickInterval)
 	}
 	s.dispatch()
 	if !r.isTicking && (len(s.queue) > 0 || s.handoffTicks > 0) {
