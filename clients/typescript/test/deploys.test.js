@@ -126,7 +126,7 @@ describe("deploys", { concurrency: true }, () => {
   })) {
     test(`undo_${outcome}_step_follows_the_end_of_its_code`, async (t) => {
       const events = [];
-      const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      const handler = async (job) => {
         const code = async () => {
           events.push("started");
           await aborted(job.signal);
@@ -137,7 +137,8 @@ describe("deploys", { concurrency: true }, () => {
         const undo = () => events.push("undone");
         await book(job, code, undo, () => events.length > 0);
         await job.step("pay", decline);
-      });
+      };
+      const { raftq, flow } = startWorkflow(t, cluster, handler, { pendingWorkTimeoutMs: 1 });
       await assert.rejects((await raftq.submit(flow)).result(), { reason: "step_failed" });
       assert.deepEqual(events, ["started", "booked", "undone"]);
     });

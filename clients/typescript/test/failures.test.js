@@ -27,9 +27,13 @@ test("hang_beyond_time_limit_and_lease_calls_the_hook_once", async (t) => {
   let endHandler;
   const handler = () => new Promise((_, reject) => (endHandler = reject));
   const defaults = { timeLimitMs: 100, gracePeriodMs: 0, leaseMs: 3_000, retries: 0 };
-  const { job, worker, failures } = await start(t, defaults, handler);
+  // On a slow machine, the limit can expire before the handler starts.
+  const { job, worker, failures } = await until(async () => {
+    const started = await start(t, defaults, handler);
+    await assert.rejects(started.job.result(), { reason: "time" });
+    return endHandler && started;
+  });
   await until(() => failures.length > 0);
-  await assert.rejects(job.result(), { reason: "time" });
   endHandler(new Error("too late"));
   await worker.stop();
   assert.deepEqual(failures, [{ id: job.id, error: "timeout", reason: "time", isFinal: true }]);

@@ -161,7 +161,7 @@ export class Attempt implements ActiveJob {
     const action = this.#run?.currentAction;
     // A step that has timed out or lost a race must not mix its values with those of its successor.
     if (action?.abortReason && !action.isRunning) return;
-    if (!action) return this.#emitOutsideSteps(valueJson);
+    if (!action) return this.#isUnwinding ? undefined : this.#emittedValues.add(valueJson);
     this.#emitted?.flush();
     this.#sendValue(`{"value":${valueJson},"step":${JSON.stringify(action.name)}}`);
   };
@@ -290,11 +290,11 @@ export class Attempt implements ActiveJob {
     return {
       grant: this.#grant,
       grantedAt: this.#grantedAt,
-      isCheck: session.isCheck === true,
       pendingWorkTimeoutMs: session.settings.pendingWorkTimeoutMs,
       patienceMs,
       work: this.#work,
-      slots: session.slots,
+      scope: this.#scope,
+      session,
       slot,
       readReplay: (query, signal) => this.#read("replay", query, signal),
       emitted: this.#emittedValues,
@@ -306,17 +306,13 @@ export class Attempt implements ActiveJob {
       },
       isStopping: () => session.isStopping || this.#isRecalled,
       isRecalled: () => this.#isRecalled,
-      contendedQueues: () => session.contendedQueues,
       encodeJobs: (requests) => session.settings.client.submitter.prepareChildren(requests),
-      record: (call) => session.send({ type: "record", slot, call }),
       restartTimeLimit: () => {
         this.#timeLimitStartedAt = monotonicNow();
         if (this.#grant.op.timeout_ms) session.send({ type: "restart_time_limit", slot });
       },
       timesOutAt: () => this.#timeLimitStartedAt + (this.#grant.op.timeout_ms ?? Infinity),
       resumePatiently: (ms) => this.#resumePatiently(ms),
-      expectRejections: () => this.#scope.expectRejections(),
-      catchRejections: (listener) => this.#scope.catchRejections(listener),
       log: (text) => this.#send({ type: "log", slot, text: truncate(text) }),
       abandonHandler: () => this.#abandonHandler?.({ type: "release", cause: "interrupted" }),
     };
@@ -391,8 +387,6 @@ export class Attempt implements ActiveJob {
         ? (interruption.outcome ?? this.#toFailure(interruption.cause))
         : this.#markRaised(handlerOutcome);
     if (outcome.type !== "suspension") await run.commitRunningSteps();
-    // This report begins the undos, and none of them should overtake the code of its step.
-    if (stepFailed || this.#isRecalled) await run.suspension.outlast(run.actions.undoableCode, this.#jobSignal);
     if (outcome.type !== "failure") return outcome;
     return { ...outcome, failedSteps: [...run.failedSteps], stepFailed, undos: run.takeNewUndos() };
   }
@@ -477,10 +471,6 @@ export class Attempt implements ActiveJob {
     const original = this.#grant.job.final_run?.reason;
     const isOriginal = error instanceof StepFailedError && error.reason === original;
     return isOriginal && REASONS_KEPT_BY_FINAL_RUN.includes(original) ? original : reasonOf(error);
-  }
-
-  #emitOutsideSteps(json: string): void {
-    if (!this.#isUnwinding) this.#emittedValues.add(json);
   }
 
   #sendValue(json: string): void {

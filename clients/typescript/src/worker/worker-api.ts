@@ -1,5 +1,6 @@
 /** The requests that a worker sends. */
 
+import { randomUUID } from "node:crypto";
 import { hostname } from "node:os";
 import { onAbort, pause, withLinkedController } from "../signals.js";
 import { monotonicNow } from "../timers.js";
@@ -116,7 +117,13 @@ export class WorkerApi {
   /** Keeps the worker listed in `raftq worker list` until it exits. Claims work without a registration. */
   async stayRegistered(): Promise<void> {
     const { concurrency, queues, kinds } = this.settings;
-    const entry = { kind: "typescript", host: this.#host, pid: process.pid, slots: concurrency };
+    const entry = {
+      kind: "typescript",
+      host: this.#host,
+      pid: process.pid,
+      instance: randomUUID(),
+      slots: concurrency,
+    };
     while (!this.exiting.aborted) {
       this.#registrationOutdated = new AbortController();
       const metadata = this.#stuckHandlers && { stuck_handlers: this.#stuckHandlers };

@@ -16,9 +16,9 @@ export class StepAction {
   /** Whether a `record` call has listed this step as running. */
   isAnnounced = false;
   startedAt: number | undefined;
+  abortReason: Error | undefined;
   readonly #code: () => unknown;
   #controller: AbortController | undefined;
-  #abortReason: Error | undefined;
   #timer: NodeJS.Timeout | undefined;
   #onEnd: ((end: ActionEnd) => void) | undefined;
 
@@ -42,15 +42,11 @@ export class StepAction {
     return this.startedAt === undefined ? 0 : monotonicNow() - this.startedAt;
   }
 
-  get abortReason(): Error | undefined {
-    return this.#abortReason;
-  }
-
   /** Returns the step's signal. It keeps following `jobSignal` after the step, which might have left work behind. */
   signalWithin(jobSignal: AbortSignal): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();
-      if (this.#abortReason) this.#controller.abort(this.#abortReason);
+      if (this.abortReason) this.#controller.abort(this.abortReason);
       onAbort(jobSignal, () => this.abort(jobSignal.reason as Error));
     }
     return this.#controller.signal;
@@ -66,8 +62,8 @@ export class StepAction {
   }
 
   abort(reason: Error): void {
-    this.#abortReason ??= reason;
-    this.#controller?.abort(this.#abortReason);
+    this.abortReason ??= reason;
+    this.#controller?.abort(this.abortReason);
   }
 
   /** Signals running code to stop, and ignores how it ends. */

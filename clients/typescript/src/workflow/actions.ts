@@ -15,21 +15,16 @@ import type { StepScheduler } from "./scheduler.js";
 const ANNOUNCE_AFTER_MS = 500;
 const DEFAULT_GRACE_MS = 5_000;
 
-export interface ActionListener {
-  onOutcome(step: EncodedStep): void;
-  /** A step has ended the attempt. */
-  onInterrupted(cause: unknown): void;
-  /** Follows the end of every action. */
-  onEnded(): void;
-}
-
+/** `onInterrupted` is called when a step ends the attempt. */
 export class StepActions {
   /** When to stop waiting for the steps that ignore an abort. */
   #graceEndsAt = Infinity;
   /** The steps whose errors in this run earn a retry. */
   readonly retrying = new Set<string>();
-  /** The ends of the code that has an undo, even if its step has timed out or lost a race. */
-  readonly undoableCode: Promise<void>[] = [];
+  /** The actions with an undo whose code is running, even after a timeout or a lost race. No undo may overtake them. */
+  readonly undoable = new Set<StepAction>();
+  /** The outcomes that no call has sent yet. */
+  outcomes: EncodedStep[] = [];
   /** The steps that have failed in earlier runs, by name. */
   readonly #backoffs = new Map<string, { failures: number; dueAt: number }>();
   /** The actions that are in backoff, ready to start, and awaiting an outcome, respectively. */
@@ -40,7 +35,8 @@ export class StepActions {
   constructor(
     private readonly host: WorkflowHost,
     private readonly recorder: StepRecorder,
-    private readonly listener: ActionListener,
+    private readonly scheduler: StepScheduler,
+    private readonly onInterrupted: (cause: unknown) => void,
   ) {
     for (const { name, failures = 0, wait_ms } of host.grant.replay.backoffs ?? []) {
       this.#backoffs.set(name, { failures, dueAt: host.grantedAt + (wait_ms ?? 0) });
@@ -53,7 +49,7 @@ export class StepActions {
 
   get hasRunning(): boolean {
     for (const action of this.#started.values()) if (action.isRunning) return true;
-    return false;
+    return this.undoable.size > 0;
   }
 
   get delayedNames(): string[] {
@@ -93,6 +89,7 @@ export class StepActions {
   remove(name: string): StepAction | undefined {
     const action = this.#started.get(name);
     for (const queue of [this.#delayed, this.#unstarted, this.#started]) queue.delete(name);
+    this.outcomes = this.outcomes.filter((step) => step.name !== name);
     return action;
   }
 
@@ -137,12 +134,13 @@ export class StepActions {
   }
 
   /** A step that hangs must not delay the next attempt or the undos. Returns whether the running steps were given up. */
-  enforceGracePeriod(scheduler: StepScheduler): boolean {
+  enforceGracePeriod(): boolean {
     if (!this.hasRunning) return false;
-    const isOver = monotonicNow() >= this.#graceEndsAt;
-    if (isOver) for (const action of this.#started.values()) action.discard();
-    else scheduler.wakeUpAt(this.#graceEndsAt);
-    return isOver;
+    this.scheduler.wakeUpAt(this.#graceEndsAt);
+    if (monotonicNow() < this.#graceEndsAt) return false;
+    for (const action of this.#started.values()) action.discard();
+    this.undoable.clear();
+    return true;
   }
 
   /** Whether the cluster has to know of the step if this attempt is lost or canceled during that step. */
@@ -156,31 +154,32 @@ export class StepActions {
     this.#started.set(action.name, action);
     const code = action.start((end) => {
       if (!action.calledStep) this.#onEnded(action, end);
-      this.listener.onEnded();
+      this.scheduler.scheduleTurn();
     });
-    if (action.options.undo) this.undoableCode.push(code);
+    if (action.options.undo) this.undoable.add(action);
+    void code.then(() => this.undoable.delete(action) && this.scheduler.scheduleTurn());
   }
 
   /** An action that ends the attempt stays in `#started`, so that the cluster applies its retries. */
   #onEnded(action: StepAction, end: ActionEnd): void {
     const abortReason = this.host.abortReason();
-    if (invalidatesResult(abortReason)) return this.listener.onInterrupted(abortReason);
+    if (invalidatesResult(abortReason)) return this.onInterrupted(abortReason);
 
     if ("error" in end) {
       // Libraries wrap an abort in their own errors, so any error after an abort is attributed to the abort.
       if (abortReason || end.error instanceof Snooze || end.error instanceof RunEndedError) {
-        return this.listener.onInterrupted(abortReason ?? end.error);
+        return this.onInterrupted(abortReason ?? end.error);
       }
       // An undo has no stored failure, so that a retry of the job continues with it.
-      if (this.host.grant.replay.undoing) return this.listener.onInterrupted(end.error);
+      if (this.host.grant.replay.undoing) return this.onInterrupted(end.error);
       if (!this.#isFinal(action, end.error)) {
         this.retrying.add(action.name);
-        return this.listener.onInterrupted(end.error);
+        return this.onInterrupted(end.error);
       }
     }
 
     this.#started.delete(action.name);
-    this.listener.onOutcome(this.#encodeEnd(action, end));
+    this.outcomes.push(this.#encodeEnd(action, end));
   }
 
   #isFinal({ name, options }: StepAction, error: unknown): boolean {

@@ -78,10 +78,6 @@ export function undoName(step: string): string {
   return `undo(${step})`;
 }
 
-export function isUndoName(name: string): boolean {
-  return RESERVED_NAME.exec(name)?.[1] === "undo";
-}
-
 /** Identifies the work of a step's children. Invalid requests have no digest, and fail their step when it begins. */
 export function digestOf(requests: readonly JobRequest[]): string | undefined {
   try {
@@ -123,10 +119,6 @@ export function failureOf(thrown: unknown): StepFailure {
   return { error: summarizeError(thrown), error_type: type, reason: reasonOf(thrown), data };
 }
 
-export function encodeAbandonment(step: StepIdentity, wallMs: number | undefined): EncodedStep {
-  return { ...encodeOutcome(step, { abandoned: true }, wallMs), isAbandonment: true };
-}
-
 export function encodeChildren({ name, digest }: StepIdentity, specs: string[], hasUndo: boolean): EncodedStep {
   const json = `${JSON.stringify({ name, type: "children", digest }).slice(0, -1)},"jobs":[${specs.join(",")}]}`;
   return { name, json, childCount: specs.length, hasOutcome: false, hasUndo };
@@ -156,10 +148,6 @@ export function takeCall<Step extends EncodedStep>(queue: Step[]): Step[] {
     count += 1;
   }
   return queue.splice(0, count);
-}
-
-export function joinSteps(steps: EncodedStep[]): string {
-  return `[${steps.map((step) => step.json).join(",")}]`;
 }
 
 export function encodeOutcome({ name, type, childCount }: StepIdentity, fields: object, wallMs?: number): EncodedStep {

@@ -2,7 +2,7 @@
 
 import { decodeJson, encodeJson } from "../json.js";
 import { JobOutcome } from "../results.js";
-import type { StepType, WireChild, WireStep, WireStepPage } from "../wire.js";
+import type { WireChild, WireStep, WireStepPage } from "../wire.js";
 import type { EncodedStep } from "./encode.js";
 import { abandonedError, createStepError, type StepFailedError } from "./errors.js";
 
@@ -11,82 +11,50 @@ const STEP_OVERHEAD_BYTES = 200;
 
 export type StepOutcome = { value: unknown } | { error: StepFailedError };
 
-export type PageReader = (after: string) => Promise<WireStepPage>;
+type PageReader = (after: string) => Promise<WireStepPage>;
 
-export class StoredStep {
-  readonly name: string;
-  readonly type: StepType;
-  readonly status: WireStep["status"];
-  /** Whether a replay can omit the step. */
-  readonly isOptional: boolean;
-  readonly undo: WireStep["undo"];
-  readonly digest: WireStep["digest"];
-  /** The steps are undone in descending order of this number. */
+/** The cluster's record of a step. The steps are undone in descending order of `position`. */
+export interface StoredStep extends Omit<WireStep, "result" | "data"> {
   readonly position: number;
-  readonly childCount: number;
-  /** The name of the signal, if the step waits for one. */
-  readonly signal: WireStep["signal"];
   /** The position of the outcome in a replay. */
   readonly order: number;
-  /** The wall time at which an open sleep or timed wait ends. */
-  readonly until: number | undefined;
+  /** False for an open wait, and for a step of which the cluster knows only that it has an undo. */
+  readonly hasOutcome: boolean;
+  readonly isOpen: boolean;
+  /** The result or the failure. It stays encoded, so that a handler cannot change what a later run receives. */
+  readonly json: string;
+  readonly bytes: number;
   /** What the step's code threw, if this worker ran it. */
   thrown: unknown;
-  /** The result or the failure. It stays encoded, so that a handler cannot change what a later run receives. */
-  readonly #json: string;
+}
 
-  /** `own` is set if this worker has just recorded the step, because the cluster does not send its result back. */
-  constructor(step: WireStep, children: WireChild[], own?: EncodedStep) {
-    this.name = step.name;
-    this.type = step.type;
-    this.status = step.status;
-    this.isOptional = step.optional === true;
-    this.undo = step.undo;
-    this.digest = step.digest;
-    this.position = step.position ?? 0;
-    this.childCount = step.children ?? 0;
-    this.signal = step.signal;
-    this.thrown = own?.thrown;
-    this.order = step.order ?? Infinity;
-    this.until = step.until ?? undefined;
+/** `own` is set if this worker has just recorded the step, because the cluster does not send its result back. */
+function toStoredStep({ result, data, ...step }: WireStep, children: WireChild[], own?: EncodedStep): StoredStep {
+  const value = step.type === "children" ? children.map((child) => child.result ?? null) : result;
+  const json =
+    step.status === "success" ? (own?.resultJson ?? encodeJson(value, "step")) : encodeJson({ data, children }, "step");
+  const order = step.order ?? Infinity;
+  return {
+    ...step,
+    position: step.position ?? 0,
+    order,
+    hasOutcome: order !== Infinity,
+    isOpen: step.status === "waiting",
+    json,
+    bytes: STEP_OVERHEAD_BYTES + Buffer.byteLength(step.name + (step.error ?? "") + json),
+    thrown: own?.thrown,
+  };
+}
 
-    if (step.status !== "success") this.#json = encodeJson({ step, children }, "step");
-    else if (step.type === "children") this.#json = encodeJson(children.map(resultOf), "step");
-    else this.#json = own?.resultJson ?? encodeJson(step.result, "step");
-  }
-
-  get isOpen(): boolean {
-    return this.status === "waiting";
-  }
-
-  /** False for an open wait, and for a step of which the cluster knows only that it has an undo. */
-  get hasOutcome(): boolean {
-    return this.order !== Infinity;
-  }
-
-  get bytes(): number {
-    return STEP_OVERHEAD_BYTES + this.name.length + Buffer.byteLength(this.#json);
-  }
-
-  hasSameOutcomeAs(other: StoredStep): boolean {
-    return this.#json === other.#json;
-  }
-
-  /** Only for a step that has an outcome. */
-  decodeOutcome(): StepOutcome {
-    if (this.status === "success") return { value: this.type === "sleep" ? undefined : decodeJson(this.#json) };
-    if (this.status === "abandoned") return { error: abandonedError(this.name) };
-    const { step, children } = decodeJson(this.#json) as { step: WireStep; children: WireChild[] };
-    const failure = {
-      timedOut: step.status === "timeout",
-      error: step.error,
-      errorType: step.error_type,
-      reason: step.reason,
-      data: step.data,
-      children: children.map((child) => new JobOutcome(child)),
-    };
-    return { error: createStepError(this.name, failure, this.thrown) };
-  }
+/** Only for a step that has an outcome. */
+export function decodeOutcome(step: StoredStep): StepOutcome {
+  const { name, status, error, error_type: errorType, reason } = step;
+  if (status === "success") return { value: step.type === "sleep" ? undefined : decodeJson(step.json) };
+  if (status === "abandoned") return { error: abandonedError(name) };
+  const { data, children } = decodeJson(step.json) as { data: unknown; children: WireChild[] };
+  const outcomes = children.map((child) => new JobOutcome(child));
+  const failure = { timedOut: status === "timeout", error, errorType, reason, data, children: outcomes };
+  return { error: createStepError(name, failure, step.thrown) };
 }
 
 export class StepHistory {
@@ -104,7 +72,7 @@ export class StepHistory {
   keepOriginalErrorsOf(earlier: StepHistory): void {
     for (const step of earlier.steps.values()) {
       const current = step.thrown === undefined ? undefined : this.steps.get(step.name);
-      if (current?.hasSameOutcomeAs(step)) current.thrown = step.thrown;
+      if (current?.order === step.order && current.error === step.error) current.thrown = step.thrown;
     }
   }
 
@@ -128,7 +96,7 @@ export class StepHistory {
       this.bytes -= this.steps.get(step.name)?.bytes ?? 0;
       this.steps.delete(step.name);
       if (step.status === "canceled" || step.status === "reopened") continue;
-      const stored = new StoredStep(step, childrenByStep.get(step.name) ?? [], ownSteps?.get(step.name));
+      const stored = toStoredStep(step, childrenByStep.get(step.name) ?? [], ownSteps?.get(step.name));
       this.steps.set(step.name, stored);
       this.bytes += stored.bytes;
       changed.push(stored);
@@ -170,8 +138,4 @@ export async function readPages(first: WireStepPage, readPage: PageReader): Prom
   const pages = [first];
   for (let page = first; page.next;) pages.push((page = await readPage(page.next)));
   return pages;
-}
-
-function resultOf(child: WireChild): unknown {
-  return child.result ?? null;
 }

@@ -2,25 +2,25 @@
 
 import type { JobRequest } from "../definition.js";
 import type { Grant } from "../wire.js";
+import type { AttemptSession } from "../worker/attempt.js";
 import type { JobAbortedError } from "../worker/outcomes.js";
-import type { Outcome, StepCall } from "../worker/protocol.js";
-import type { Slots } from "../worker/slots.js";
+import type { Outcome } from "../worker/protocol.js";
 import type { EmittedValues } from "./emitted.js";
 import type { ReplayReader } from "./follower.js";
 import type { OutsideWork } from "./outside-work.js";
+import type { HandlerScope } from "./unwinding.js";
 
 export interface WorkflowHost {
   readonly grant: Grant;
   /** When the grant arrived, in `monotonicNow()` time. */
   readonly grantedAt: number;
-  /** Whether the run only compares the handler with the history, and has no lease. */
-  readonly isCheck: boolean;
   readonly pendingWorkTimeoutMs: number;
   /** How long to wait for work outside steps, if an earlier run was suspended although it had such work. */
   readonly patienceMs: number | undefined;
   readonly work: OutsideWork;
-  readonly slots: Slots;
-  /** The attempt's number in `slots`. */
+  readonly scope: HandlerScope;
+  readonly session: AttemptSession;
+  /** The attempt's number in the session's slots. */
   readonly slot: number;
   readonly readReplay: ReplayReader;
   readonly emitted: EmittedValues;
@@ -33,19 +33,11 @@ export interface WorkflowHost {
   isStopping(): boolean;
   /** Whether the cluster wants the run to stop at its next step, to cancel the job. */
   isRecalled(): boolean;
-  /** The worker's queues, separated by commas, unless the worker has a free slot. */
-  contendedQueues(): string | undefined;
   encodeJobs(requests: readonly JobRequest[]): Promise<string[]>;
-  /** Sends a `record` call, whose result arrives through `onRecorded`. */
-  record(call: StepCall): void;
   restartTimeLimit(): void;
   timesOutAt(): number;
   /** Undoes this run's suspension, and makes the job's next run on this worker patient. */
   resumePatiently(patienceMs: number): void;
-  /** Keeps the rejections that follow from the end of the run from counting as unhandled. */
-  expectRejections(): void;
-  /** Diverts the unhandled rejections of the handler's code from the process, or stops doing so. */
-  catchRejections(listener: ((error: unknown) => void) | undefined): void;
   /** Appends a line to the job's log, even during a replay. */
   log(text: string): void;
   /** Stops waiting for the handler. */

@@ -19,7 +19,7 @@ export class Leftovers {
   /** Returns nothing if there is no reason for a delay. */
   receive(): Promise<void> | undefined {
     if (this.received || this.run.passive || !this.#mustWait(false)) return this.received;
-    this.host.catchRejections((error) => this.run.failWithUncaught(error));
+    this.host.scope.catchRejections((error) => this.run.failWithUncaught(error));
     this.run.scheduler.scheduleTurn();
     return (this.received = new Promise((resolve, reject) => {
       this.#settle = (error) => (error ? reject(error) : resolve());
@@ -38,7 +38,7 @@ export class Leftovers {
     // Node.js never reports a step's own promise as unhandled.
     const { outcome } = this.#deliveries.find(({ step }) => !step.isAwaited) ?? {};
     if (outcome && "error" in outcome) run.failWithUncaught(outcome.error);
-    this.host.catchRejections(undefined);
+    this.host.scope.catchRejections(undefined);
     this.received = undefined;
     this.#settle?.(run.interruption && new RunEndedError(run.interruption.cause));
     return true;

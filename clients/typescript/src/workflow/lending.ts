@@ -29,16 +29,16 @@ export class SlotLoan {
   }
 
   lendWhenDue(): void {
-    const { slots, slot } = this.host;
+    const { session, slot } = this.host;
     const dueAt = this.scheduler.activeAt + LENDING_DELAY_MS;
-    if (monotonicNow() >= dueAt) slots.lend(slot);
+    if (monotonicNow() >= dueAt) session.slots.lend(slot);
     else this.scheduler.wakeUpAt(dueAt);
   }
 
   /** Returns whether the run has a slot. If not, a turn follows when it has one, or at the deadline. */
   reclaim(): boolean {
-    const { grant, slots, slot, pendingWorkTimeoutMs } = this.host;
-    if (slots.reclaim(slot, this.#onReturn)) return true;
+    const { grant, session, slot, pendingWorkTimeoutMs } = this.host;
+    if (session.slots.reclaim(slot, this.#onReturn)) return true;
 
     const timeLimitMs = grant.op.timeout_ms ?? Infinity;
     this.#deadline ??= monotonicNow() + Math.min(pendingWorkTimeoutMs, timeLimitMs * TIME_LIMIT_SHARE);

@@ -36,11 +36,12 @@ export class PassiveReplay {
   }
 
   /** An undo run needs only the steps that have an undo, so that a diverged workflow can be canceled. */
-  findDivergence(isUndoing: boolean): Interruption | undefined {
+  conclude(isUndoing: boolean): Interruption {
     const { replay, undos } = this.run;
     const state = this.#ending ?? "is waiting";
     if (replay.isBehind && !isUndoing) return skippedSteps(replay.required, state);
-    if (undos.missing.size === 0) return undefined;
-    return divergence(undos.missing, `the handler ${state}, and has not supplied their undos`, "deploy code that does");
+    if (undos.missing.size === 0) return { outcome: { type: "success" } };
+    const hint = "deploy code that does, as by a rollback, or skip the remaining undos with `raftq cancel --force`";
+    return divergence(undos.missing, `the handler ${state}, and has not supplied their undos`, hint);
   }
 }

@@ -3,8 +3,8 @@
 import type { WireReceipt, WireStepPage } from "../wire.js";
 import type { StepCall } from "../worker/protocol.js";
 import type { StepAction } from "./action.js";
-import { type EncodedStep, joinSteps, undoName } from "./encode.js";
-import { readPages, type StepHistory, type StoredStep } from "./history.js";
+import { type EncodedStep, undoName } from "./encode.js";
+import { readPages, type StepHistory } from "./history.js";
 import type { WorkflowHost } from "./host.js";
 
 /** The cluster's limit on the running steps of one call. */
@@ -43,14 +43,15 @@ export class StepRecorder {
       .map(({ name, options }) => ({ name, retries: options.retries }))
       .sort((a, b) => Number(a.retries === undefined) - Number(b.retries === undefined))
       .slice(0, MAX_ANNOUNCED);
-    this.host.record(this.toCall(steps, receipt, undos, running));
+    this.host.session.send({ type: "record", slot: this.host.slot, call: this.toCall(steps, receipt, undos, running) });
   }
 
   toCall(steps: EncodedStep[], receipt: WireReceipt, undos: string[], running?: object[]): StepCall {
     for (const { name, hasUndo } of steps) if (hasUndo) undos.push(name);
     const { version: since } = this.history;
     const fields = { since, reached: this.reached.size, running, undos: undos.length > 0 ? undos : undefined };
-    return { stepsJson: joinSteps(steps), fieldsJson: JSON.stringify(fields).slice(1, -1), receipt };
+    const stepsJson = `[${steps.map((step) => step.json).join()}]`;
+    return { stepsJson, fieldsJson: JSON.stringify(fields).slice(1, -1), receipt };
   }
 
   /** Returns the pages that the call in flight has changed. `first` is the page in the call's result. */
@@ -59,11 +60,5 @@ export class StepRecorder {
     if (!first) return Promise.resolve([]);
     const since = this.history.version;
     return readPages(first, (after) => this.host.readReplay({ since, after }));
-  }
-
-  /** Returns the steps that have changed with the call in flight. */
-  applyChanges(pages: WireStepPage[]): StoredStep[] {
-    const steps = this.inFlight ?? [];
-    return this.history.apply(pages, new Map(steps.map((step) => [step.name, step])));
   }
 }

@@ -1,7 +1,7 @@
 /** Tracks how much of the stored history a run has yet to replay, and keeps that part of the run quiet. */
 
 import type { WireReplay } from "../wire.js";
-import { isUndoName } from "./encode.js";
+import { RESERVED_NAME } from "./encode.js";
 import type { StepHistory, StoredStep } from "./history.js";
 
 export class ReplayProgress {
@@ -12,8 +12,8 @@ export class ReplayProgress {
   readonly required = new Set<string>();
   /** The stored outcomes that the handler has not received, and the waits and backoffs that it has not reached. */
   readonly #remaining: Set<string>;
-  /** The stored outcomes in descending order, without the first ones that the handler has reached. */
-  readonly #outcomes: StoredStep[];
+  /** The stored steps by each descending key, without the first ones that the handler has reached. */
+  readonly #unreached: Record<"order" | "position", StoredStep[]>;
   /** The lowest order that no earlier run has received. */
   readonly #firstNewOrder: number;
 
@@ -21,17 +21,21 @@ export class ReplayProgress {
     private readonly history: StepHistory,
     replay: WireReplay,
   ) {
+    const isUndoName = (name: string): boolean => RESERVED_NAME.exec(name)?.[1] === "undo";
     const steps = [...history.steps.values()].filter(({ name }) => !isUndoName(name));
     for (const name of [...history.steps.keys(), ...(replay.started ?? [])]) {
       const stored = history.steps.get(name);
       if (isUndoName(name) || stored?.status === "abandoned") continue;
       this.uncalled.add(name);
-      if (!stored?.isOptional) this.required.add(name);
+      if (!stored?.optional) this.required.add(name);
     }
 
     this.#remaining = new Set(steps.map(({ name }) => name));
     for (const { name, wait_ms } of replay.backoffs ?? []) if (wait_ms) this.#remaining.add(name);
-    this.#outcomes = steps.filter((step) => step.hasOutcome).sort((a, b) => b.order - a.order);
+    this.#unreached = {
+      order: steps.filter((step) => step.hasOutcome).sort((a, b) => b.order - a.order),
+      position: steps.filter((step) => this.required.has(step.name)).sort((a, b) => b.position - a.position),
+    };
     this.#firstNewOrder = replay.received ?? Infinity;
   }
 
@@ -64,12 +68,18 @@ export class ReplayProgress {
     this.#remaining.clear();
   }
 
-  /** Whether the handler has yet to call a step whose outcome precedes `order`. */
-  hasUnreachedOutcomeBefore(order: number): boolean {
-    for (let first; (first = this.#outcomes.at(-1));) {
-      if (!this.called.has(first.name) && this.history.steps.has(first.name)) return first.order < order;
-      this.#outcomes.pop();
-    }
-    return false;
+  /**
+   * Whether the handler has yet to call a step that ended, or was first stored, before this one. It has once come that
+   * far without this outcome, for example because a timer has won against the step.
+   */
+  hasUnreachedStepBefore(name: string): boolean {
+    const step = this.history.steps.get(name);
+    return (["order", "position"] as const).some((key) => {
+      const unreached = this.#unreached[key];
+      for (let first; step && (first = unreached.at(-1)); unreached.pop()) {
+        if (!this.called.has(first.name) && this.history.steps.has(first.name)) return first[key] < step[key];
+      }
+      return false;
+    });
   }
 }

@@ -32,9 +32,9 @@ export function skippedSteps(names: Iterable<string>, state: string): Interrupti
 export function findDifference(call: StepIdentity, stored: StoredStep): string | undefined {
   if (stored.type !== call.type) return `its type has changed from ${stored.type} to ${call.type}`;
   if (stored.status === "started") return undefined;
-  if (stored.childCount !== call.childCount)
-    return `it has ${call.childCount} children instead of ${stored.childCount}`;
-  if (stored.isOptional && stored.hasOutcome) return undefined;
+  const childCount = stored.children ?? 0;
+  if (childCount !== call.childCount) return `it has ${call.childCount} children instead of ${childCount}`;
+  if (stored.optional && stored.hasOutcome) return undefined;
   if (stored.signal && stored.signal !== call.signal)
     return `it waits for "${call.signal}" instead of "${stored.signal}"`;
   return stored.digest && stored.digest !== call.digest ? "its children have other kinds or payloads" : undefined;

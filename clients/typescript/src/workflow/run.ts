@@ -20,10 +20,10 @@ import { StepAction } from "./action.js";
 import { StepActions } from "./actions.js";
 import { StepCalls, type StepRequest } from "./calls.js";
 import { withoutDefaults } from "./continuation.js";
-import { checkCall, encodeAbandonment, type EncodedStep, encodeOutcome, RESERVED_NAME, takeCall } from "./encode.js";
+import { checkCall, type EncodedStep, encodeOutcome, RESERVED_NAME, takeCall } from "./encode.js";
 import { abandonedError, isCausedBy, RunEndedError, StepFailedError } from "./errors.js";
 import { WaitFollower } from "./follower.js";
-import type { StepHistory, StoredStep } from "./history.js";
+import { decodeOutcome, type StepHistory, type StoredStep } from "./history.js";
 import type { Interruption, WorkflowHost } from "./host.js";
 import { Leftovers } from "./leftovers.js";
 import { SlotLoan } from "./lending.js";
@@ -35,7 +35,7 @@ import { outcomeOfRejectedSteps } from "./rejection.js";
 import { ReplayProgress } from "./replay.js";
 import * as rules from "./rules.js";
 import { type Delivery, type PendingStep, StepScheduler } from "./scheduler.js";
-import { type BlockedAction, findLongDelays, SuspensionRule, WORK_POLL_MS } from "./suspension.js";
+import { type BlockedAction, LINGER_MS, SuspensionRule, WORK_POLL_MS } from "./suspension.js";
 import { Undos } from "./undos.js";
 
 /** A handler that catches errors in a loop never unwinds, so its steps eventually stop settling. */
@@ -70,7 +70,6 @@ export class WorkflowRun {
   #finalCause: Grant["job"]["final_run"];
   readonly #failing = new Set<string>();
   /** The steps that no call has sent yet. The failures of a final run count as waits, because they begin like waits. */
-  #outcomes: EncodedStep[] = [];
   #abandonments: EncodedStep[] = [];
   #newWaits: EncodedStep[] = [];
   #childrenInPreparation = 0;
@@ -92,25 +91,21 @@ export class WorkflowRun {
     this.#finalCause = job.final_run;
     this.calls = new StepCalls(this, host);
     this.leftovers = new Leftovers(this, host);
-    this.undos = new Undos(history, replay.undoing && !host.isCheck ? this : undefined);
+    this.undos = new Undos(history, replay.undoing && !host.session.isCheck ? this : undefined);
     this.#recorder = new StepRecorder(host, history);
     this.#follower = new WaitFollower(history, host.readReplay, (pages) => this.#onPolled(pages));
     this.replay = new ReplayProgress(history, replay);
     this.#receipts = new ReceiptTracker(replay);
     this.suspension = new SuspensionRule(host);
-    this.actions = new StepActions(host, this.#recorder, {
-      onOutcome: (step) => this.#outcomes.push(step),
-      onInterrupted: (cause) => this.#onStepInterrupted(cause),
-      onEnded: () => this.scheduler.scheduleTurn(),
-    });
     this.scheduler = new StepScheduler(host.work, {
       holdUntil: (delivery) => this.#holdUntil(delivery),
       onDelivered: (delivery) => this.#onDelivered(delivery),
       hasStepToStart: () => this.actions.hasUnstarted,
       onIdle: () => this.#advance(),
     });
+    this.actions = new StepActions(host, this.#recorder, this.scheduler, (cause) => this.#onStepInterrupted(cause));
     this.#loan = new SlotLoan(host, this.scheduler);
-    this.passive = replay.undoing || host.isCheck ? new PassiveReplay(this) : undefined;
+    this.passive = replay.undoing || host.session.isCheck ? new PassiveReplay(this) : undefined;
   }
 
   /** The action of this run whose code is the caller. */
@@ -203,7 +198,7 @@ export class WorkflowRun {
 
     if (this.#hasEnded) this.suspension.onLateProgress();
     else if (isUnsafe) this.#refuse(rules.REPEATED_SUBMISSION);
-    this.host.expectRejections();
+    this.host.scope.expectRejections();
     throw new RunEndedError(rules.misuse(rules.REPEATED_SUBMISSION));
   }
 
@@ -242,13 +237,14 @@ export class WorkflowRun {
     this.#newWaits = [];
     this.actions.forgetUnstarted();
     this.#follower.stop();
-    if (this.scheduler.pending.size > 0) this.host.expectRejections();
+    if (this.scheduler.pending.size > 0) this.host.scope.expectRejections();
     this.scheduler.rejectAll(() => (this.#endError ??= new RunEndedError(this.interruption?.cause)));
     if (this.passive) this.host.abandonHandler();
   }
 
-  /** Before a success: waits until the abandonments have committed. */
+  /** Before a success, which drops the undos: waits until the abandonments have committed. */
   async commitAbandonments(): Promise<void> {
+    this.actions.undoable.clear();
     if (this.#isAbandoning) await this.#drain();
   }
 
@@ -358,19 +354,19 @@ export class WorkflowRun {
 
   #queueOutcome(step: PendingStep, stored: StoredStep): void {
     if (this.leftovers.received && step.type !== "run" && !this.replay.isBehind) return;
-    const outcome = stored.decodeOutcome();
+    const outcome = decodeOutcome(stored);
     if ("error" in outcome) this.#undeliveredFailures.add(step.name);
     this.#recorder.reached.add(step.name);
     if (this.#finalCause) this.#newWaits = this.#newWaits.filter(({ name }) => name !== step.name);
     this.scheduler.complete({ step, outcome, order: stored.order });
   }
 
-  #holdUntil({ order, outcome }: Delivery): number | undefined {
+  #holdUntil({ step, outcome }: Delivery): number | undefined {
     this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
     if (!this.#loan.reclaim()) return Infinity;
     // A failure could unwind the branches that have yet to reach their steps.
     const isEarlyFailure = "error" in outcome && this.replay.isBehind && this.suspension.mightHaveWork;
-    if (!isEarlyFailure && !this.replay.hasUnreachedOutcomeBefore(order)) return undefined;
+    if (!isEarlyFailure && !this.replay.hasUnreachedStepBefore(step.name)) return undefined;
     return this.suspension.awaitStoredStepUntil(this.scheduler.activeAt);
   }
 
@@ -396,13 +392,12 @@ export class WorkflowRun {
     const action = this.actions.remove(name);
     step.isAbandoned = true;
     this.#receipts.forget(name);
-    this.#outcomes = this.#outcomes.filter((other) => other.name !== name);
     this.#newWaits = this.#newWaits.filter((other) => other.name !== name);
     this.failedSteps.delete(name);
     this.replay.markReplayed(name);
     const isEmpty = step.type === "children" && step.childCount === 0;
     if (this.history.steps.get(name)?.status !== "abandoned" && !isEmpty && !this.passive) {
-      this.#abandonments.push(encodeAbandonment(step, action?.elapsedMs));
+      this.#abandonments.push({ ...encodeOutcome(step, { abandoned: true }, action?.elapsedMs), isAbandonment: true });
     }
     action?.discard();
     this.scheduler.reject(step, abandonedError(name));
@@ -457,9 +452,9 @@ export class WorkflowRun {
 
   async #applyRecord(page: WireStepPage | undefined): Promise<void> {
     try {
-      const changed = this.#recorder.applyChanges(await this.#recorder.readChanges(page));
+      const sent = new Map(this.#recorder.inFlight?.map((step) => [step.name, step]));
+      const changed = this.history.apply(await this.#recorder.readChanges(page), sent);
       // The handler may end before it receives an error, as with `Promise.all`. One retry must reopen all such steps.
-      const sent = new Set(this.#recorder.inFlight?.map(({ name }) => name));
       for (const { name, type, status } of changed.filter(({ name }) => sent.has(name))) {
         const isWanted = this.#hasEnded || this.scheduler.pending.has(name);
         if (type === "run" && status === "error" && isWanted) this.failedSteps.add(name);
@@ -493,7 +488,7 @@ export class WorkflowRun {
 
   #advance(): void {
     if (this.leftovers.tryEnd()) return this.scheduler.scheduleTurn();
-    if (this.actions.enforceGracePeriod(this.scheduler)) this.#interruptIfAborted();
+    if (this.actions.enforceGracePeriod()) this.#interruptIfAborted();
     this.host.emitted.onPaused(() => this.suspension.mightHaveWork);
     if (!this.#hasEnded) this.scheduler.wakeUpAt(this.actions.endBackoffs());
     const hadUnstarted = this.actions.hasUnstarted;
@@ -505,7 +500,8 @@ export class WorkflowRun {
     // The cluster can reject a wait, which must not discard a finished step. So each type of change has its own call.
     const canAbandon = !this.replay.isBehind && (this.scheduler.pending.size > 0 || this.#onDrained);
     if (this.#abandonments.length > 0 && canAbandon) return this.#record(takeCall(this.#abandonments), []);
-    if (this.#outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(this.#outcomes), unannounced);
+    const { outcomes } = this.actions;
+    if (outcomes.length > 0 || unannounced.length > 0) return this.#record(takeCall(outcomes), unannounced);
     const isBusy = this.actions.hasRunning || this.#childrenInPreparation > 0;
     if (this.#hasEnded && !isBusy) this.#onDrained?.();
     else if (!this.#hasEnded && !this.passive) this.#advanceWaits(isBusy);
@@ -528,14 +524,12 @@ export class WorkflowRun {
 
     if (!passive.isOver && !passive.tryEnd()) {
       if (this.scheduler.hasAwaitedStep) this.#loan.lendWhenDue();
-      return this.scheduler.wakeUpAt(monotonicNow() + Math.max(WORK_POLL_MS, host.slots.pollPauseMs));
+      return this.scheduler.wakeUpAt(monotonicNow() + Math.max(WORK_POLL_MS, host.session.slots.pollPauseMs));
     }
-    const diverged = passive.findDivergence(host.grant.replay.undoing === true);
-    if (diverged) return this.#interrupt(diverged);
-    if (undos.undeclared.length > 0 && !host.isCheck) return this.#record([], []);
+    if (undos.undeclared.length > 0 && !host.session.isCheck) return this.#record([], []);
 
     const action = undos.takeNext();
-    if (!action) return this.#interrupt({ outcome: { type: "success" } });
+    if (!action) return this.#interrupt(passive.conclude(host.grant.replay.undoing === true));
     this.actions.add(action);
     this.scheduler.scheduleTurn();
   }
@@ -576,13 +570,17 @@ export class WorkflowRun {
     if (action) this.scheduler.wakeUpAt(action.until);
     if (action?.type === "work") this.#loan.lendWhenDue();
     if ((isAwaited || isBusy) && this.history.hasOpen(this.scheduler.pending.keys())) {
-      if (action?.type === "linger") this.#follower.follow(this.host.contendedQueues(), 0);
-      else this.#follower.follow(undefined, isBusy ? 0 : this.host.slots.pollPauseMs);
+      if (action?.type === "linger") this.#follower.follow(this.host.session.contendedQueues, 0);
+      else this.#follower.follow(undefined, isBusy ? 0 : this.host.session.slots.pollPauseMs);
     }
   }
 
   #decideWhileBlocked(newWaits: EncodedStep[]): BlockedAction {
-    const isLongDelay = findLongDelays(newWaits, this.history, this.actions);
+    const sleepsMs = new Map(newWaits.map(({ name, sleepMs }) => [name, sleepMs]));
+    const sleepMsOf = (name: string): number =>
+      sleepsMs.get(name) ?? (this.history.steps.get(name)?.until ?? 0) - Date.now();
+    const isLongDelay = ({ name, type }: PendingStep): boolean =>
+      (type === "sleep" ? sleepMsOf(name) : this.actions.remainingBackoffMs(name)) > LINGER_MS;
     const isWorthLingering = !this.#isContended && ![...this.scheduler.pending.values()].every(isLongDelay);
     const { activeAt } = this.scheduler;
     return this.suspension.decide({ activeAt, isWorthLingering, isBehind: this.replay.isBehind });

@@ -7,17 +7,11 @@
  * *patient* run, which waits long enough for that work.
  */
 
-import { pause, withLinkedController } from "../signals.js";
 import { afterMicrotasks, monotonicNow } from "../timers.js";
-import { MAX_TIMER_MS } from "../validate.js";
-import type { StepActions } from "./actions.js";
-import type { EncodedStep } from "./encode.js";
-import type { StepHistory } from "./history.js";
 import type { WorkflowHost } from "./host.js";
-import type { PendingStep } from "./scheduler.js";
 
 /** A wait that ends within this time costs less than a suspension and a replay. */
-const LINGER_MS = 1_000;
+export const LINGER_MS = 1_000;
 /** Nothing reports the end of pending work, unless the handler then calls a step. */
 export const WORK_POLL_MS = 50;
 /** The time that a suspension gets to commit before the job's time limit. */
@@ -59,7 +53,7 @@ export class SuspensionRule {
     if (this.host.isStopping()) return { type: "suspend", resume: true };
 
     // Each check counts the resources of all lenders, so many of them take turns.
-    const nextCheckAt = now + Math.max(WORK_POLL_MS, this.host.slots.pollPauseMs);
+    const nextCheckAt = now + Math.max(WORK_POLL_MS, this.host.session.slots.pollPauseMs);
     if (work.hasTimer) {
       const dueAt = this.#beforeTimeLimit(Infinity);
       if (now < dueAt) return { type: "work", until: Math.min(dueAt, nextCheckAt) };
@@ -88,8 +82,8 @@ export class SuspensionRule {
   /** Whether work outside steps could still lead a blocked handler to the rest of its history. */
   mightCatchUp(activeAt: number): boolean {
     // A check gets no second, patient run.
-    const { isCheck, work, pendingWorkTimeoutMs } = this.host;
-    const timeoutMs = isCheck && work.hasEverStarted ? pendingWorkTimeoutMs : this.#catchUpTimeoutMs();
+    const { session, work, pendingWorkTimeoutMs } = this.host;
+    const timeoutMs = session.isCheck && work.hasEverStarted ? pendingWorkTimeoutMs : this.#catchUpTimeoutMs();
     if (monotonicNow() < this.#endOfWait(activeAt, timeoutMs)) return true;
     this.#expectSilence(activeAt);
     return false;
@@ -104,16 +98,6 @@ export class SuspensionRule {
     if (now < this.#endOfWait(activeAt, timeoutMs)) return now + WORK_POLL_MS;
     this.#longestVainWaitMs = timeoutMs;
     return undefined;
-  }
-
-  /** Waits for `work` as long as for any pending work, unless `signal` aborts first. */
-  outlast(work: Promise<void>[], signal: AbortSignal): Promise<void> {
-    const now = monotonicNow();
-    const dueAt = this.#beforeTimeLimit(now + Math.min(this.host.pendingWorkTimeoutMs, MAX_TIMER_MS));
-    return withLinkedController([signal], (ended) => {
-      void Promise.all(work).then(() => ended.abort());
-      return pause(Math.max(0, dueAt - now), ended.signal);
-    });
   }
 
   /** Called when the handler calls a step, submits a job or returns after the end of its run. */
@@ -151,15 +135,4 @@ export class SuspensionRule {
     const marginMs = Math.min(TIME_LIMIT_MARGIN_MS, (this.host.grant.op.timeout_ms ?? 0) / 4);
     return Math.min(time, this.host.timesOutAt() - marginMs);
   }
-}
-
-/** Returns a test for sleeps and backoffs that outlast any lingering. */
-export function findLongDelays(
-  newWaits: EncodedStep[],
-  history: StepHistory,
-  actions: StepActions,
-): (step: PendingStep) => boolean {
-  const sleepsMs = new Map(newWaits.map(({ name, sleepMs }) => [name, sleepMs]));
-  const sleepMsOf = (name: string): number => sleepsMs.get(name) ?? (history.steps.get(name)?.until ?? 0) - Date.now();
-  return ({ name, type }) => (type === "sleep" ? sleepMsOf(name) : actions.remainingBackoffMs(name)) > LINGER_MS;
 }
