@@ -72,7 +72,7 @@ def test_edit_and_retry_replaces_arguments_exactly_and_shows_result(page: Page, 
     page.click(".panel button", "Edit and rerun")
     page.fill_dialog("Arguments", "[1]")
     page.confirm("Submit a copy")
-    page.see("dialog [role=alert]", "A Python call has the form")
+    page.see("dialog [role=alert]", "a Python call has the form")
 
     copied = edited | {"args": [1]}
     page.fill_dialog("Arguments", json.dumps(copied))
@@ -94,26 +94,19 @@ def test_edit_of_expired_job_changes_deadline_and_time_limit(page: Page, node: N
         page.see(".panel", "Time limit 10 min", "Start within 2 h", "Unless it starts, it expires")
 
 
-def test_edit_row_of_sweep_cannot_change_its_work(page: Page, node: Node) -> None:
-    failed = node.submit(argv=["false", "0.1"], params={"lr": "0.1"})
-    node.wait_for("buried", failed)
+def test_edit_row_of_sweep_must_keep_its_parameters(page: Page, node: Node) -> None:
     finished = submit_call(node, 0.1, params={"lr": "0.1"})
     call(node, claim(node, "mail"), "finish", outcome="success")
+    page.open(f"jobs/{finished}")
+    page.click(".panel button", "Edit and rerun")
 
-    for job, action, verb in ((failed, "Edit and retry", "Save and retry"), (finished, "Edit and rerun", "Submit a copy")):
-        page.open(f"jobs/{job}")
-        page.see(".panel > header", f"Job {job}")
-        page.click(".panel button", action)
-        assert "Working directory" not in page.see("dialog", "submit the table again")
-        page.see_none("dialog textarea")
-        page.fill_dialog("Time limit", "600")
-        page.confirm(verb)
-        page.see("#notice", f"Job {job} ")
+    page.fill_dialog("Arguments", json.dumps({"function": "tasks:fit", "args": [0.5]}))
+    page.confirm("Submit a copy")
+    page.see("dialog [role=alert]", "shown under lr=0.1")
 
-    [command], [original], [copy] = node.field("ops", failed, finished, finished + 1)
-    assert command["args"]["argv"] == ["false", "0.1"]
-    assert copy["args"] == original["args"]
-    assert node.field("timeout_s", failed, finished + 1) == [600, 600]
+    page.fill_dialog("Arguments", json.dumps({"function": "tasks:fit", "args": [0.1]}))
+    page.confirm("Submit a copy")
+    page.see("#notice", f"resubmitted as job {finished + 1}")
 
 
 def test_edit_after_concurrent_edit_keeps_other_change(page: Page, node: Node) -> None:

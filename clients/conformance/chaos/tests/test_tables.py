@@ -227,7 +227,8 @@ def repair_with_edit(sheet):
     sample = sheet.any_sample()
     job = sheet.run(sheet.rows | {sample: BAD})[sample]
     sheet.rows[sample] = sheet.fresh()
-    sheet.terminal.run("edit", job, "--", "sh", "row.sh", sample, sheet.rows[sample], sheet.version)
+    value = sheet.rows[sample]
+    sheet.terminal.run("edit", job, "--set", f"params.value={value}", "--", "sh", "row.sh", sample, value, sheet.version)
     sheet.terminal.run("retry", job)
     sheet.check("an edit")
     sheet.run()

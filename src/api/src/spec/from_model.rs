@@ -15,7 +15,7 @@ use serde_json::value::{RawValue, to_raw_value};
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil,
     command_key::{Inherited, append_work_digest, edited_revision, split_key, stored_spec_key},
-    limit_groups,
+    limit_groups, parameters, python_call,
     resources::to_amounts,
 };
 use crate::json::{
@@ -105,12 +105,19 @@ impl Patch {
                 fields.remove(alternative);
             }
         }
+        let params = self.changes.get("params").map(|params| &**params);
+        if let Some((env, params)) = fields.get("env").zip(params) {
+            let variables = to_raw_value(&parameters::changed_variables(env, params)).expect("strings encode");
+            merge(&mut fields, &RawFields::from([("env".to_owned(), variables)]));
+        }
         merge(&mut fields, &self.changes);
 
         let text = serde_json::to_vec(&fields).expect("JSON text encodes");
         let new = decode::<Spec>(&text)?;
         let key = before.as_ref().map(|_| stored_spec_key(&new));
         let mut new = new.into_queue()?;
+        python_call::check_edit(old, &new)?;
+        parameters::check_edit(old, &new, params)?;
         if let (Some((first, before)), Some(key)) = (before, key) {
             update_command_key(old, &mut new, (first, before, key), inherited);
         }

@@ -12,6 +12,8 @@ pub mod from_model;
 pub mod inline_environment;
 mod limit_groups;
 pub(crate) mod op_args;
+pub mod parameters;
+pub(crate) mod python_call;
 pub mod redact;
 pub mod resources;
 pub mod run_as;

@@ -2,14 +2,11 @@
 //!
 //! Values are never pasted into shell text, because no quoting is right in every position of every shell.
 
-use std::fmt::Write;
-
 use raftq_api::near;
+pub use raftq_api::spec::parameters::{VARIABLE_PREFIX, variable_name};
 
 use super::shell_text::{LITERAL_BRACES, outside_single_quotes};
 
-/// The prefix keeps a column such as `PATH` or `LD_PRELOAD` from changing how the command runs.
-pub const VARIABLE_PREFIX: &str = "RAFTQ_PARAM_";
 pub const SHELLS: [&str; 9] = ["sh", "ash", "bash", "dash", "ksh", "zsh", "csh", "tcsh", "fish"];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -179,19 +176,6 @@ pub fn suggestion(name: &str, known: &[String]) -> String {
 /// Returns the offset of each opening brace, and the text up to the next closing brace.
 fn braced_names(text: &str) -> impl Iterator<Item = (usize, &str)> {
     text.match_indices('{').filter_map(|(start, _)| Some((start, text[start + 1..].split_once('}')?.0)))
-}
-
-/// Returns a variable name that every shell accepts. Case is preserved, because `T` and `t` can both be columns.
-pub fn variable_name(column: &str) -> String {
-    let mut name = VARIABLE_PREFIX.to_owned();
-    for char in column.chars() {
-        match char {
-            _ if char.is_ascii_alphanumeric() => name.push(char),
-            _ if char.is_ascii() => name.push('_'),
-            _ => write!(name, "u{:04x}", u32::from(char)).expect("a string can grow"),
-        }
-    }
-    name
 }
 
 /// Returns whether the character can be part of a variable's name.

@@ -2,22 +2,15 @@
 
 import { ask, number } from "../shared/api.js";
 import { report, requeue } from "../jobs/bulk.js";
-import { form, h, refreshSoon, typed } from "../shared/dom.js";
+import { form, refreshSoon, typed } from "../shared/dom.js";
 import { isFinished, isRunning } from "../shared/job-state.js";
 import { isCommand } from "../shared/job-text.js";
-import { formatJson, isText, parseTypedJson } from "../shared/json-view.js";
+import { formatJson, parseTypedJson } from "../shared/json-view.js";
 import { GPU, requestedAmount } from "../shared/named-resources.js";
 import { done } from "../shared/notice.js";
 import { jobHref } from "../shared/routes.js";
 import { durationField, exactDuration, parseDuration } from "../shared/typed-values.js";
 import { restartChoice } from "./restart-choice.js";
-
-/** The fields that decide what a job runs. */
-const WORK_FIELDS = ["command", "cwd", "payload"];
-
-const FIXED_WORK =
-  "This job is a row of a table, and its results are credited to its parameters. " +
-  "To change what it runs, correct the table or the command, and submit the table again.";
 
 /**
  * @typedef {object} Editor
@@ -43,7 +36,6 @@ export async function editJob(job) {
   const editor = editorOf(job);
   if (!editor) return;
   const { id } = job;
-  const about = hasParams(job) && h("p", {}, FIXED_WORK);
   if (isFinished(job)) {
     /** @param {Record<string, string>} values */
     const submitCopy = async (values) => {
@@ -51,7 +43,7 @@ export async function editJob(job) {
       const copy = await ask(`/v1/jobs/${id}/rerun`, "POST", { set: await editor.patchOf(values) });
       done(`Job ${id} resubmitted as job ${copy.id}.`, { href: jobHref(copy.id) });
     };
-    await form(`Edit and rerun job ${id}`, "Submit a copy", editor.fields, submitCopy, { about });
+    await form(`Edit and rerun job ${id}`, "Submit a copy", editor.fields, submitCopy);
     refreshSoon();
     return;
   }
@@ -61,7 +53,7 @@ export async function editJob(job) {
   const fields = restart ? [...editor.fields, restart.field] : editor.fields;
   /** @param {Record<string, string>} values */
   const saveEdit = async (values) => save(job, { ...(await editor.patchOf(values)), ...restart?.patchOf(values) });
-  const saved = await form(`Edit job ${id}`, verb, fields, saveEdit, { about });
+  const saved = await form(`Edit job ${id}`, verb, fields, saveEdit);
   if (!saved) return;
 
   const step = restart?.patchOf(saved).from_step;
@@ -127,27 +119,6 @@ async function save(job, patch) {
  * @returns {Editor | null}
  */
 function editorOf(job) {
-  const editor = fullEditorOf(job);
-  if (!editor || !hasParams(job)) return editor;
-
-  const work = editor.fields.filter(({ name }) => WORK_FIELDS.includes(name ?? ""));
-  const unchanged = Object.fromEntries(work.map(({ name, value }) => [name, value]));
-  return {
-    fields: editor.fields.filter((field) => !work.includes(field)),
-    patchOf: (values) => editor.patchOf({ ...values, ...unchanged }),
-  };
-}
-
-/** @param {Job} job */
-function hasParams({ params }) {
-  return Object.keys(params ?? {}).length > 0;
-}
-
-/**
- * @param {Job} job
- * @returns {Editor | null}
- */
-function fullEditorOf(job) {
   // The copy of a finished job does not wait for the original's dependencies.
   const ops = isFinished(job) ? job.ops.map((op) => ({ ...op, depends: [] })) : job.ops;
   if (!ops.some(({ kind }) => isCommand(kind))) return withDeadline(payloadEditor(ops), job);
@@ -233,21 +204,10 @@ function payloadEditor(ops) {
       if (payload === field.value && ops.length === 1) return timeLimit;
 
       const input = body === undefined ? { args: parseTypedJson(payload) } : { body: payload };
-      if (payload !== field.value && edited.kind.split(":")[0] === "python") checkPythonCall(input.args);
       const change = { ...input, ...timeLimit };
       return { ops: ops.map((op) => ({ ...specOf(op), ...ownPriority(op, ops), ...(op === edited && change) })) };
     },
   };
-}
-
-/**
- * The node stores any JSON, and only the worker would notice, after a restart has discarded the workflow's steps.
- * @param {unknown} value
- */
-function checkPythonCall(value) {
-  const { function: name, args = [], kwargs = {} } = /** @type {Record<string, unknown>} */ (value ?? {});
-  if (name && isText(name) && Array.isArray(args) && typeof kwargs === "object" && !Array.isArray(kwargs)) return;
-  throw new Error('A Python call has the form {"function": "MODULE:NAME", "args": [...], "kwargs": {...}}.');
 }
 
 /** @param {Op} op */
