@@ -15,6 +15,7 @@ mod input_forms;
 mod keys;
 mod local_node;
 mod logs;
+mod parameters;
 mod retry_and_cancel;
 mod runs;
 mod selections;

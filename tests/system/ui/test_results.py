@@ -72,7 +72,7 @@ def test_list_sweep_shows_results_and_reads_each_once(page: Page, node: Node) ->
     call(node, claim(node, "gpu"), "finish", outcome="success", result="diverged")
     page.see(f"{row(third)} .result", "diverged")
     page.wait_for_refresh("/v1/queues")
-    assert [path for path in page.browser.run("return test.requests") if "ops" in path] == []
+    assert [path for path in page.browser.run("return test.requests") if "outcome" in path] == []
     page.audit()
 
     page.search("loss < 0.5")
@@ -122,10 +122,10 @@ def test_list_function_calls_omits_only_secrets_and_names_filters_that_match(pag
     page.open("jobs?group=g")
     page.see_all("th.result", ["depth", "lr", "tokenizer"])
 
-    for path in ("args.args.value.depth", "args.kwargs.lr"):
+    for path in ("params.depth", "params.lr"):
         page.see(f"th.result a[title$='use {path}.']")
         page.search(f"{path} < 2")
         page.see_jobs(small)
         page.search("lr < 2")
-        page.see(".empty", "try args.kwargs.lr")
+        page.see(".empty", "params.lr")
         page.open("jobs?group=g")

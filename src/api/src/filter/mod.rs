@@ -22,6 +22,7 @@
 
 mod field_types;
 mod grammar;
+mod parameters;
 mod regexes;
 pub mod text_search;
 
@@ -31,8 +32,9 @@ use regex::Regex;
 use serde_json::Value;
 
 use self::{
-    field_types::{TypedField, parse_number},
+    field_types::TypedField,
     grammar::{Literal, Operator, ParsedExpression},
+    parameters::any_parameter,
 };
 use crate::{Field, JobState, messages::job_actions::parse_status, near};
 
@@ -155,6 +157,8 @@ fn compile(
             fields.insert(field);
             if field == Field::EndedAt {
                 fields.insert(Field::FailedAt);
+            } else if field == Field::Params {
+                fields.insert(Field::Arguments);
             }
             Ok(Expression::Compare(Comparison { path, test }))
         }
@@ -267,7 +271,7 @@ impl Comparison {
         };
 
         let any = |test: &dyn Fn(&Value) -> bool| match path {
-            [field, name @ ..] if field == Field::Params.name() => any_parameter(&job[field], name, test),
+            [field, name @ ..] if field == Field::Params.name() => any_parameter(job, name, test),
             _ => any_at_path(job, path, test),
         };
 
@@ -293,19 +297,6 @@ fn any_at_path(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) ->
         (Value::Array(members), _) => members.iter().any(|member| any_at_path(member, path, test)),
         (value, [name, inner @ ..]) => any_at_path(&value[name.as_str()], inner, test),
         (value, []) => test(value),
-    }
-}
-
-/// Like [`any_at_path`], for the parameters of a table's row. A column's name can contain dots, as in `model.depth`, and
-/// a cell of text also stands for the number or the truth value that it spells.
-fn any_parameter(params: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
-    let spelled = |text: &str| parse_number(text).or_else(|| text.to_ascii_lowercase().parse().ok().map(Value::Bool));
-    let test = |found: &Value| {
-        test(found) || found.as_str().and_then(|text| spelled(text.trim())).is_some_and(|spelling| test(&spelling))
-    };
-    match params.get(path.join(".")) {
-        Some(cell) => any_at_path(cell, &[], &test),
-        None => any_at_path(params, path, &test),
     }
 }
 

@@ -114,7 +114,7 @@ impl JobDoc<'_> {
     }
 
     fn is_whole(&self) -> bool {
-        self.fields.len() >= Field::ALL.len() - 1
+        self.fields.len() >= Field::ALL.len() - Field::ONLY_BY_NAME.len()
     }
 
     /// Returns the fields that accompany the selected ones.

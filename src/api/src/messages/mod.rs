@@ -4,7 +4,7 @@
 //! |---|---|
 //! | Submitting jobs | `submit`, `plan`, `rerun` |
 //! | The fields of a job | `job_fields` defines them, `job` is what a node reads, and `job_record` is what a client decodes |
-//! | Parts of a job | `job_status`, `op`, `log`, `output`, `results`, `stream`, `title`, `wait_reason` |
+//! | Parts of a job | `arguments`, `job_status`, `op`, `log`, `output`, `results`, `stream`, `title`, `wait_reason` |
 //! | Responses about one job | `job`, `why` |
 //! | Changing jobs | `job_actions` for one job, `bulk` for a selection |
 //! | Running jobs | `claim`, `leases`, `lease_calls`, `lease_conversion`, `lease_results`, `stops`, `workers` |
@@ -20,6 +20,7 @@ pub mod access;
 pub mod access_responses;
 pub mod activity;
 pub mod applications;
+mod arguments;
 pub mod backfill;
 pub mod bulk;
 pub mod claim;

@@ -5,6 +5,7 @@
 
 use raftq_types::job::{KIND_PYTHON, KIND_SLEEP, OpSpec, Payload, Spec, is_command};
 
+use super::arguments::is_secret;
 use crate::spec::{exec_args::format_command_line, to_model::KIND_BODY};
 
 const TITLE_CHARS_MAX: usize = 200;
@@ -16,9 +17,6 @@ const NESTING_MAX: usize = 2;
 const PAYLOAD_BYTES_MAX: usize = 8 << 10;
 /// The length of the longest escape sequence in JSON, which is a surrogate pair.
 const ESCAPE_BYTES_MAX: usize = 12;
-/// The kind of a Python function's jobs, which can be followed by a colon and the function.
-/// Titles appear on shared screens, so they omit the values of arguments whose names contain one of these words.
-const SECRET_WORDS: [&str; 7] = ["password", "passwd", "secret", "token", "apikey", "authorization", "credential"];
 const ELLIPSIS: &str = "…";
 
 /// Returns the title of a job. It contains no environment variables and no control characters.
@@ -88,9 +86,7 @@ fn describe_python_call(function_of_kind: &str, json: &str) -> Option<String> {
 
 fn keywords(object: &str, separator: &str, depth: usize) -> impl Iterator<Item = String> {
     fields(object).map(move |(name, value)| {
-        let letters = name.to_lowercase().replace(['_', '-'], "");
-        let is_secret = SECRET_WORDS.iter().any(|word| letters.contains(word));
-        let value = if is_secret { ELLIPSIS.to_owned() } else { describe_value(value, depth) };
+        let value = if is_secret(&name, value) { ELLIPSIS.to_owned() } else { describe_value(value, depth) };
         format!("{}{separator}{value}", shorten(&name, STRING_CHARS_MAX))
     })
 }

@@ -37,8 +37,13 @@ pub fn qualifier(job: &JobRecord) -> String {
 
 /// Formats the parameters as `lr=0.1 seed=3`.
 pub fn params(job: &JobRecord) -> Option<String> {
-    let Value::Object(params) = job.params.to_value() else { return None };
-    let pairs: Vec<String> = params.iter().map(|(name, value)| format!("{name}={}", plain_text(value))).collect();
+    pairs(&job.params.to_value())
+}
+
+/// Formats an object like [`params`].
+pub fn pairs(object: &Value) -> Option<String> {
+    let pairs: Vec<String> =
+        object.as_object()?.iter().map(|(name, value)| format!("{name}={}", plain_text(value))).collect();
     (!pairs.is_empty()).then(|| pairs.join(" "))
 }
 

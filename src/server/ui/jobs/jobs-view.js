@@ -194,7 +194,7 @@ export class JobsView {
     const { query } = this.#route;
     /** @type {(url: string, label: string) => HTMLElement} */
     const link = (url, label) => h("a.button", { href: url }, label);
-    if (this.#searchError) return emptyState("warning", "Invalid search", describeSearchError(this.#searchError));
+    if (this.#searchError) return emptyState("warning", "Invalid search", h("p", {}, this.#searchError));
     if (!isLoaded) return h("p.loading", {}, "Searching…");
     if (this.#list.isTooLongToSort) {
       const hint = h("p", {}, "Narrow the search, or use ", h("code", {}, "raftq list --sort"), ".");
@@ -273,14 +273,4 @@ function queryWithout(query, ignored) {
  */
 function differs(a, b, ignored) {
   return queryWithout(a, ignored) !== queryWithout(b, ignored);
-}
-
-/**
- * For an unknown field, the node suggests `args.NAME`, which does not reach the arguments of a Python function.
- * @param {string} message
- */
-function describeSearchError(message) {
-  const name = /, args\.(\S+) or meta\./.exec(message)?.[1];
-  const hint = `For a Python function, try args.kwargs.${name}, or args.args.${name} for a field of a positional argument.`;
-  return [h("p", {}, message), name && h("p", {}, hint)];
 }

@@ -54,7 +54,12 @@ async function readRows(selection) {
   /** @type {string | null} */
   let after = null;
   do {
-    const page = await fetchPage({ ...selection, fields: `${ownFields},params,ops`, limit: PAGE_SIZE, after });
+    const page = await fetchPage({
+      ...selection,
+      fields: `${ownFields},params,arguments,outcome`,
+      limit: PAGE_SIZE,
+      after,
+    });
     for (const job of page.jobs.filter(({ missing }) => !missing)) {
       const own = ownFields
         .filter((name) => job[name] !== null)

@@ -1,12 +1,11 @@
 // The parameters and results of jobs, under the names that `raftq list --sort` uses, such as `result.loss`.
 //
-// A result is part of `ops`, which is too large to read on every refresh. It is therefore read once per change of its
+// Arguments and results are too large to read on every refresh. They are therefore read once per change of their
 // job, and only a preview is retained.
 
 import { plain } from "../shared/api.js";
 import { shorten } from "../shared/dom.js";
 import { batches, fetchJobs, idsOf } from "../shared/job-queries.js";
-import { isCommand } from "../shared/job-text.js";
 import { isText } from "../shared/json-view.js";
 
 /** The server lists jobs only by ID or priority, so sorting reads all of them. */
@@ -15,14 +14,10 @@ export const MAX_SORTED_JOBS = 20_000;
 const MAX_PREVIEWS = 100;
 const JOBS_PER_REQUEST = 200;
 
-/** Like a job's title, a list omits the text of these arguments, because it appears on shared screens. */
-const SECRET_NAME = /password|passwd|secret|api[_-]?key|authorization|credential/i;
-/** The word must end, in snake case or camel case, because a `tokenizer` is no secret. */
-const TOKEN_NAME = /[Tt]okens?(?![a-z])|TOKENS?(?![A-Z])/;
 const DECIMAL = /^[-+]?(\d+\.?\d*|\.\d+)(e[-+]?\d+)?$/i;
 
-/** @typedef {{ text: string, isNumber: boolean, path: string | null }} Preview */
-/** @typedef {{ column: string, value: unknown, path: string | null }} Cell `path` names the value in a filter. */
+/** @typedef {{ text: string, isNumber: boolean, path: string }} Preview */
+/** @typedef {{ column: string, value: unknown, path: string }} Cell `path` names the value in a filter. */
 
 /** @type {Map<number, { changedAt: number, previews: Map<string, Preview> }>} */
 const cache = new Map();
@@ -41,7 +36,7 @@ export async function loadPreviews(jobs) {
 
   const outdated = jobs.filter((job) => cache.get(job.id)?.changedAt !== job.changed_at);
   for (const batch of batches(idsOf(outdated), JOBS_PER_REQUEST)) {
-    for (const job of await fetchJobs(batch, "id,changed_at,params,ops")) {
+    for (const job of await fetchJobs(batch, "id,changed_at,params,arguments,outcome")) {
       const cells = cellsOf(job).slice(0, MAX_PREVIEWS);
       const previews = new Map(cells.map((cell) => [cell.column, preview(cell)]));
       cache.set(job.id, { changedAt: job.changed_at, previews });
@@ -51,7 +46,7 @@ export async function loadPreviews(jobs) {
 
 /**
  * Returns the job's values by column.
- * @param {Pick<Job, "params" | "ops">} job
+ * @param {Pick<Job, "params" | "arguments" | "outcome">} job
  */
 export function valuesOf(job) {
   return new Map(cellsOf(job).map(({ column, value }) => [column, value]));
@@ -96,51 +91,27 @@ export function headings(columns) {
 
 /**
  * A function's arguments stand in for parameters, as in Python's `map`.
- * @param {Pick<Job, "params" | "ops">} job
+ * @param {Pick<Job, "params" | "arguments" | "outcome">} job
  */
-function cellsOf({ params, ops }) {
-  const inputs = params ? flatten("params", params, "params") : argumentsOf(ops[0]).filter((cell) => !isSecret(cell));
-  return [...inputs, ...flatten("result", ops.at(-1)?.result, "result")];
-}
-
-/** @param {Cell} cell */
-function isSecret({ column, value }) {
-  return isText(value) && (SECRET_NAME.test(column) || TOKEN_NAME.test(column));
-}
-
-/**
- * @param {Op} op
- * @returns {Cell[]}
- */
-function argumentsOf({ kind, args }) {
-  if (isCommand(kind) || kind === "sleep") return [];
-
-  const call = /** @type {{ args?: unknown, kwargs?: object }} */ (args ?? {});
-  const pythonArgs = kind.split(":")[0] === "python" && Array.isArray(call.args) ? call.args : null;
-  const positional = pythonArgs ?? [args];
-  const keywords = pythonArgs ? flatten("params", call.kwargs, "args.kwargs") : [];
-
-  // A filter cannot name one element of a list.
-  if (positional.length !== 1)
-    return [...positional.flatMap((value, index) => flatten(`params.argument ${index + 1}`, value, null)), ...keywords];
-  const column = isRecord(unwrap(positional[0])) ? "params" : "params.argument";
-  return [...flatten(column, positional[0], pythonArgs ? "args.args" : "args"), ...keywords];
+function cellsOf(job) {
+  return [
+    ...flatten("params", job.params ?? job.arguments, "params"),
+    ...flatten("result", job.outcome?.result, "result"),
+  ];
 }
 
 /**
  * @param {string} column
  * @param {unknown} wrapped
- * @param {string | null} wrappedPath
+ * @param {string} wrappedPath
  * @returns {Cell[]}
  */
 function flatten(column, wrapped, wrappedPath) {
   const value = unwrap(wrapped);
-  const path = wrappedPath && (value === wrapped ? wrappedPath : `${wrappedPath}.value`);
+  const path = value === wrapped ? wrappedPath : `${wrappedPath}.value`;
   if (value === null || value === undefined) return [];
   if (!isRecord(value)) return [{ column, value, path }];
-  return Object.entries(value).flatMap(([key, member]) =>
-    flatten(`${column}.${key}`, member, path && `${path}.${key}`),
-  );
+  return Object.entries(value).flatMap(([key, member]) => flatten(`${column}.${key}`, member, `${path}.${key}`));
 }
 
 /**

@@ -102,9 +102,9 @@ macro_rules! fields {
                 })
             }
 
-            /// The fields of a whole job. Its `outcome` would repeat a result that can be large.
+            /// The fields of a whole job.
             pub fn whole() -> Vec<Field> {
-                Field::ALL.iter().copied().filter(|field| *field != Field::Outcome).collect()
+                Field::ALL.iter().copied().filter(|field| !Field::ONLY_BY_NAME.contains(field)).collect()
             }
 
             /// The fields that listings show by default.
@@ -119,6 +119,9 @@ macro_rules! fields {
         }
 
         impl Field {
+            /// A whole job omits these fields, which would repeat values that can be large.
+            pub(crate) const ONLY_BY_NAME: [Field; 2] = [Field::Outcome, Field::Arguments];
+
             pub(crate) fn field_type(self) -> FieldType {
                 match self { $(Field::$variant => field_type_of!($type $(, $filter_type)?),)* }
             }

@@ -23,6 +23,7 @@ use crate::{
     NeedsSpec, Priority, ResourceAmounts, WaitReasonView, attempt_process_started, attempt_signal,
     json::{number::to_seconds, raw::RawJson, suggest::near},
     messages::{
+        arguments::arguments,
         field_type::{DueMs, FieldType, UserObject, field_type_of},
         job::{JobDoc, OpsDoc, OutcomeDoc, ReasonsDoc},
         job_actions::StatusName,
@@ -311,4 +312,9 @@ fields!(getters use doc, job, spec; {
     #[schemars(with = "String", transform = schema::selectable_marker)]
     key: Option<String> = Key, display [OmitNull],
         from Spec => &spec?.key.as_ref()?.name;
+    /// The arguments of a function by name, without secrets, if the job has no `params`. Filters read them as
+    /// `params.NAME`. Present only if selected by name. Omitted if unset.
+    #[schemars(with = "schema::Object", transform = schema::selectable_marker)]
+    arguments: UserJson as Option<UserObject> = Arguments, display [Derived, Dedicated, OmitNull],
+        from Spec => arguments(spec?)?;
 });

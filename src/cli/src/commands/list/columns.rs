@@ -8,6 +8,8 @@ use crate::{
     requests::job_json::JobJson,
 };
 
+/// What stands in for the parameters of a function's job.
+const ARGUMENTS: &str = "arguments";
 pub const COMMAND: &str = "command";
 /// The worker's error message in the last attempt.
 pub const ERROR: &str = "error";
@@ -20,14 +22,16 @@ pub const RESULT: &str = "result";
 pub fn api_fields(columns: &[String]) -> Vec<&str> {
     let mut names: Vec<&str> = Vec::new();
     for column in columns.iter().filter(|column| *column != SIMILAR) {
-        let name = match split_key(column) {
-            (COMMAND, None) => "ops",
-            (ERROR, None) | (RESULT, _) => OUTCOME,
-            (PARAMS, _) => PARAMS,
-            _ => column.as_str(),
+        let needed: &[&str] = match split_key(column) {
+            (COMMAND, None) => &["ops"],
+            (ERROR, None) | (RESULT, _) => &[OUTCOME],
+            (PARAMS, _) => &[PARAMS, ARGUMENTS],
+            _ => &[column.as_str()],
         };
-        if !names.contains(&name) {
-            names.push(name);
+        for name in needed {
+            if !names.contains(name) {
+                names.push(name);
+            }
         }
     }
     names
@@ -38,7 +42,7 @@ pub fn value(column: &str, job: &JobJson) -> Value {
         (COMMAND, None) => job_text::command(&job.ops).into(),
         (ERROR, None) => job.outcome.error.clone().into(),
         ("title", None) => job_text::title(job).into(),
-        (PARAMS, key) => member(&job.raw[PARAMS], key),
+        (PARAMS, key) => member(job.raw.get(ARGUMENTS).unwrap_or(&job.raw[PARAMS]), key),
         (RESULT, key) => member(&job.raw[OUTCOME][RESULT], key),
         _ => job.raw[column].clone(),
     }
@@ -76,7 +80,7 @@ mod tests {
     #[test]
     fn extract_columns_reads_ops_and_params() {
         let columns = ["exit_code", "error", "command", "params.a.b", "result.val.loss", "result.x"].map(str::to_owned);
-        assert_eq!(api_fields(&columns), ["exit_code", "outcome", "ops", "params"]);
+        assert_eq!(api_fields(&columns), ["exit_code", "outcome", "ops", "params", "arguments"]);
         let op = json!({ "kind": "exec", "args": { "argv": ["sort", "a"] } });
         let outcome = json!({ "result": { "val": { "loss": 0.5 } }, "error": "last" });
         let job: JobJson =

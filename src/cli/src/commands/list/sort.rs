@@ -55,9 +55,10 @@ pub async fn read_sorted(
     key: &SortKey,
     count: usize,
 ) -> Result<Vec<JobJson>, CliError> {
-    let field = columns::api_fields(std::slice::from_ref(&key.column)).join(",");
-    if let Some(fields) = query.fields.as_mut().filter(|fields| fields.split(',').all(|name| name != field)) {
-        *fields = format!("{fields},{field}");
+    for field in columns::api_fields(std::slice::from_ref(&key.column)) {
+        if let Some(fields) = query.fields.as_mut().filter(|fields| fields.split(',').all(|name| name != field)) {
+            *fields = format!("{fields},{field}");
+        }
     }
 
     let mut first = FirstJobs { key, count, jobs: Vec::new() };

@@ -91,13 +91,20 @@ impl Layout {
 
     /// Returns the value of the `fields` parameter.
     pub fn api_fields(&self) -> String {
-        let mut fields = self.requested.clone();
-        if self.has_standard_columns {
-            fields.extend(FIELDS.iter().map(|field| field.name().to_owned()));
+        let mut fields = columns::api_fields(&self.requested);
+        let implied: &[Field] = if self.has_standard_columns {
+            FIELDS
         } else if self.has_column("status") {
-            fields.push("state".to_owned());
+            &[Field::State]
+        } else {
+            &[]
+        };
+        for field in implied {
+            if !fields.contains(&field.name()) {
+                fields.push(field.name());
+            }
         }
-        columns::api_fields(&fields).join(",")
+        fields.join(",")
     }
 }
 
@@ -194,7 +201,7 @@ fn requested_column(field: &str, jobs: &[JobJson]) -> Column {
     let (_, key) = columns::split_key(field);
     let cell = |job: &JobJson| match field {
         "state" | "status" => job_state_cell(job),
-        columns::PARAMS => job_text::params(job).unwrap_or_else(|| "-".to_owned()).into(),
+        columns::PARAMS => job_text::pairs(&columns::value(field, job)).unwrap_or_else(|| "-".to_owned()).into(),
         "wait_reasons" if !job.wait_reasons.is_empty() => job.wait_messages().join("; ").into(),
         "resources" => humanize::named_resources(&job.raw[field]).join(", ").into(),
         _ if key.is_some() => columns::text(field, job).into(),
