@@ -23,7 +23,6 @@ use raftq_api::{
     Field, JobId, JobStatus,
     endpoints::{JobListQuery, JobQuery, ShowJob, WhyJob},
 };
-use raftq_types::job::is_command;
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -55,7 +54,7 @@ const READ_MS_MIN: usize = 50;
 /// This many IDs of up to 12 digits fit in a request line, which common proxies limit to 8 KiB.
 const JOBS_PER_READ: usize = 500;
 const LIVE_FIELDS: &[Field] =
-    &[Field::Id, Field::Kind, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
+    &[Field::Id, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
 const SUCCESS_FIELDS: &[Field] = &[Field::Status, Field::State, Field::ExitCode, Field::Outcome];
 const DETAIL_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::ErrorLine, Field::Ops];
 /// The page size for finished jobs, which is small because ops can contain output.
@@ -178,9 +177,10 @@ async fn until_all_settled(
 
         let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, settled_ids): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
-        let needs_details = printer.is_some() || !stuck.is_empty() || settled.iter().any(has_details);
+        let needs_details = printer.is_some() || !stuck.is_empty() || !settled.iter().all(JobJson::succeeded);
         for chunk in settled_ids.chunks(FINISHED_JOBS_PER_REQUEST) {
             let mut jobs = fetch_jobs(context, chunk, &report_fields(needs_details)).await?;
+            child_jobs::load_earlier_ops(context, jobs.values_mut()).await?;
             for id in chunk {
                 let settled = match jobs.remove(id) {
                     Some(job)
@@ -243,12 +243,7 @@ async fn until_all_settled(
     Ok(failed)
 }
 
-/// Returns whether the report of a settled job needs its ops, which include arguments and output. Any command can
-/// have submitted jobs.
-fn has_details(job: &JobJson) -> bool {
-    !job.succeeded() || is_command(&job.kind)
-}
-
+/// The details are the ops, which include arguments and output. The report of a success does not need them.
 fn report_fields(needs_details: bool) -> Vec<Field> {
     [&SUBJECT_FIELDS[..], if needs_details { DETAIL_FIELDS } else { SUCCESS_FIELDS }].concat()
 }
@@ -307,8 +302,11 @@ fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliErr
 /// Waits until the job, or its last continuation, is final, suspended or stuck.
 pub async fn wait_until_settled(context: &CliContext, mut id: u64, detail: Detail) -> Result<JobJson, CliError> {
     loop {
-        let job = poll_until_settled(context, id, detail).await?;
-        let Some(continuation) = job.continuation() else { return Ok(job) };
+        let mut job = poll_until_settled(context, id, detail).await?;
+        let Some(continuation) = job.continuation() else {
+            child_jobs::load_earlier_ops(context, std::iter::once(&mut job)).await?;
+            return Ok(job);
+        };
         note_continuation(context, id, continuation);
         id = continuation.0;
     }
@@ -337,19 +335,28 @@ async fn poll_until_settled(context: &CliContext, id: u64, detail: Detail) -> Re
     let mut known = LastSeen::default();
     let mut blockers = BlockerLookup::default();
     loop {
-        let job = poll_once(context, id, known, Duration::ZERO, Some(LIVE_FIELDS)).await?.job;
+        let mut job = poll_once(context, id, known, Duration::ZERO, Some(&[Field::Status, Field::Version])).await?.job;
+        if job.as_ref().is_some_and(|job| job.status == JobStatus::Blocked) {
+            job = Some(context.between_polls().read_job(id, LIVE_FIELDS).await?);
+        }
         known.version = job.as_ref().map(|job| job.version).or(known.version);
         let ended = match job {
             Some(job) if job.status.is_settled() => Some(job),
             job => blockers.check(context, id, job.as_ref()).await?,
         };
-        let ended = match ended {
-            Some(job) => Some(job),
-            None => await_settling(context, id, blockers.shorten(LONG_POLL_TIMEOUT)).await?,
-        };
-        let Some(ended) = ended else { continue };
 
-        let fields = (detail == Detail::Report).then(|| Field::join(&report_fields(has_details(&ended))));
+        let ended = if let Some(ended) = ended {
+            ended
+        } else {
+            let fields = if detail == Detail::Report { report_fields(false) } else { vec![Field::Status] };
+            match await_settling(context, id, blockers.shorten(LONG_POLL_TIMEOUT), &fields).await? {
+                Some(job) if detail == Detail::Report && job.succeeded() => return Ok(job),
+                Some(job) => job,
+                None => continue,
+            }
+        };
+
+        let fields = (detail == Detail::Report).then(|| Field::join(&report_fields(!ended.succeeded())));
         let query = JobQuery { fields };
         let job: JobJson = context.between_polls().request(ShowJob(JobId(id))).query(&query).send_as().await?;
         if job.status == ended.status {

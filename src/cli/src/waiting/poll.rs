@@ -65,13 +65,18 @@ fn limit_poll(context: &CliContext, id: u64, poll: Duration) -> Result<(Duration
 }
 
 /// Returns the job if it settles within `poll`. Unlike [`poll_once`], this ignores every other change, such as a step.
-pub(super) async fn await_settling(context: &CliContext, id: u64, poll: Duration) -> Result<Option<JobJson>, CliError> {
+pub(super) async fn await_settling(
+    context: &CliContext,
+    id: u64,
+    poll: Duration,
+    fields: &[Field],
+) -> Result<Option<JobJson>, CliError> {
     let (poll, deadline) = limit_poll(context, id, poll)?;
     let query = JobListQuery {
         ids: Some(id.to_string()),
         status: Some(JobStatus::join(&SETTLED)),
         archived: Some(true),
-        fields: Some(Field::join(&[Field::Id, Field::Kind, Field::Status])),
+        fields: Some(Field::join(fields)),
         wait_ms: Some(poll.as_millis() as u64),
         ..JobListQuery::default()
     };
