@@ -236,3 +236,28 @@ fn pool_that_stays_off_after_a_change_names_the_missing_command() {
     assert!(bash(&cluster, "raftq pool activate 2>&1").stdout.contains("run `raftq pool resize N`"));
     assert!(!bash(&cluster, "raftq pool resize 2 2>&1").stdout.contains("still off"));
 }
+
+#[test]
+fn pipe_reports_of_failed_job_name_no_status() {
+    let cluster = Cluster::of_one();
+    let reports = "raftq stats; raftq policy; raftq queue show default; raftq show --all 1";
+    let failure = "raftq submit --wait -- false; raftq retry 1; raftq wait 1";
+    let text = crate::harness::bash_ok(&cluster, &format!("{{ {failure}; }} >&2; {reports}"));
+
+    for word in ["buri", "bury", "kick", "queued", "success", "totals.error", "aside"] {
+        assert!(!text.contains(word), "{word}: {text}");
+    }
+    for line in ["states.failed\t1", "totals.succeeded\t0", "hold_impossible\tfalse", "on_failure\tkeep", "requeues\t1"]
+    {
+        assert!(text.lines().any(|found| found == line), "{line}: {text}");
+    }
+}
+
+#[test]
+fn wait_for_commands_reports_the_child_jobs_of_every_op() {
+    let cluster = Cluster::of_one();
+    let spec = json!({ "ops": [{ "shell": r#"echo "{\"sleep\": 0}" > $RAFTQ_JOBS_FILE"# }, { "argv": ["true"] }] });
+    let submit = format!("echo '{spec}' | raftq submit --file -; raftq wait 1 2>&1; raftq wait 1 2 2>&1");
+    let text = crate::harness::bash_ok(&cluster, &submit);
+    assert_eq!(text.matches("job 1: submitted job 2\n").count(), 2, "{text}");
+}

@@ -242,6 +242,10 @@ impl Console {
         }
         let mut fields = Vec::new();
         flatten("", value, &mut fields);
+        let fields: Vec<(String, &Value)> = fields
+            .into_iter()
+            .filter_map(|(path, value)| Some((vocabulary::field_name(&path)?.to_owned(), value)))
+            .collect();
         if self.is_terminal() {
             let mut details = Details::default();
             for (path, value) in &fields {

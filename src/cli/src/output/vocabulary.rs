@@ -14,6 +14,19 @@ pub fn state_name(state: Option<JobState>) -> &'static str {
     state.map_or("unknown", JobState::name)
 }
 
+/// Returns the name that a pipe gets for a field of a response, or `None` if `states` takes its place.
+pub fn field_name(path: &str) -> Option<&str> {
+    let is_by_status = |name: &str| JobStatus::LIVE.iter().any(|status| status.name() == name);
+    match (path, path.split_once('.')) {
+        (_, Some(("live" | "counts", name))) if is_by_status(name) => None,
+        ("aside", _) => None,
+        ("totals.success", _) => Some("totals.succeeded"),
+        ("totals.error", _) => Some("totals.failed"),
+        ("bury_impossible", _) => Some("hold_impossible"),
+        _ => Some(path),
+    }
+}
+
 pub fn state_cell(state: Option<JobState>) -> Cell {
     Cell::new(state_label(state), Style::for_state(state))
 }

@@ -87,7 +87,8 @@ fn describe_event(data: &str) -> String {
         let text = state.map_or_else(|| humanize::value(name, value), |state| state.label().to_owned());
         format!("{}: {text}", humanize::label(name))
     };
-    let is_shown =
-        |(name, value): &(&String, &Value)| !(value.is_null() || *name == "status" && fields.contains_key("state"));
+    let is_shown = |(name, value): &(&String, &Value)| {
+        !(value.is_null() || matches!(name.as_str(), "status" | "was") && fields.contains_key("state"))
+    };
     fields.iter().filter(is_shown).map(describe).collect::<Vec<_>>().join(", ")
 }

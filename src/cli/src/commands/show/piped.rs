@@ -21,7 +21,6 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
         let is_set = !value.is_null() && *value != Value::Array(Vec::new());
         let is_derived = match name {
             "state" => false,
-            "status" => true,
             "tenant" => *value == job.raw["submitted_by"],
             _ => has_display(name, FieldDisplay::Derived),
         };
@@ -29,10 +28,10 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
     };
 
     let first = LEADING_FIELDS.iter().filter_map(|name| fields.get_key_value(*name));
-    let rest = fields.iter().filter(|(name, _)| !LEADING_FIELDS.contains(&name.as_str()) && *name != "ops");
+    let rest = fields.iter().filter(|(name, _)| !LEADING_FIELDS.contains(&name.as_str()));
+    let rest = rest.filter(|(name, _)| !matches!(name.as_str(), "ops" | "status"));
     let shown = first.chain(rest).filter(|(name, value)| is_shown(name, value));
-    let mut record: Vec<(&str, String)> =
-        shown.map(|(name, value)| (name.as_str(), output::format_cell(name, value))).collect();
+    let mut record: Vec<(&str, String)> = shown.map(|(name, value)| field_line(name, value)).collect();
     record.extend(job.wait_messages().into_iter().map(|message| ("wait_reason", message.to_owned())));
 
     for (index, op) in job.ops.iter().enumerate() {
@@ -46,6 +45,17 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
         }
     }
     record
+}
+
+/// Replaces the API's names that stem from statuses.
+fn field_line<'j>(name: &'j str, value: &Value) -> (&'j str, String) {
+    match (name, value.as_str()) {
+        ("on_failure", Some("bury")) => (name, "keep".to_owned()),
+        ("on_failure", Some("error")) => (name, "finish".to_owned()),
+        ("buries", _) => ("suspensions", value.to_string()),
+        ("kicks", _) => ("requeues", value.to_string()),
+        _ => (name, output::format_cell(name, value)),
+    }
 }
 
 /// `0: exec ./extract --day 2026-11-20, succeeded`.
