@@ -30,6 +30,7 @@ use crate::{
 
 /// How much of each value a prompt shows.
 const VALUE_WIDTH_MAX: usize = 40;
+const TENANT_HINT: &str = "--tenant selects jobs, so change their tenant with --set tenant=NAME";
 
 #[derive(Debug, clap::Args)]
 #[command(mut_args = adapt_flag)]
@@ -69,9 +70,13 @@ impl EditArgs {
             set_field(&mut fields, &path, value).map_err(CliError::usage)?;
         }
 
+        // Beside an ID, the flag reads like a change, and the edit would skip the job.
+        if self.select.selection.tenant.is_some() && !self.select.selection.ids.is_empty() {
+            return Err(CliError::usage(format!("cannot combine job IDs with --tenant: {TENANT_HINT}")));
+        }
         if fields.is_empty() && self.job.row_requests().is_empty() {
             let hint = match self.select.selection.tenant {
-                Some(_) => "--tenant selects jobs, so change their tenant with --set tenant=NAME",
+                Some(_) => TENANT_HINT,
                 None => "pass a flag such as --retries 3, or --set FIELD=VALUE",
             };
             return Err(CliError::usage(format!("cannot edit jobs: no change is specified; {hint}")));
@@ -275,10 +280,16 @@ mod tests {
 
     #[test]
     fn edit_with_selector_flags_leaves_their_fields_unchanged() {
-        let (target, patch) = parts("edit -q a -g b -n c --unique d --tenant acme -r 2 -- 17 20-21").unwrap();
+        let (target, patch) = parts("edit -q a -g b -n c --unique d -r 2 -- 17 20-21").unwrap();
         assert_eq!(Value::from(patch), json!({ "retries": 2 }));
-        assert_eq!(target.selection.property_count(), 5);
+        assert_eq!(target.selection.property_count(), 4);
         assert_eq!(target.selection.ids(), vec![17, 20, 21]);
+    }
+
+    #[test]
+    fn edit_of_listed_job_with_tenant_is_rejected() {
+        assert!(parts("edit 17 --tenant acme -r 2").is_err_and(|failure| failure.exit() == ExitKind::Usage));
+        assert!(parts("edit --tenant acme -r 2").is_ok());
     }
 
     #[test]
