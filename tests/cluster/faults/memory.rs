@@ -19,6 +19,8 @@ const JOBS: u64 = 323;
 /// As many jobs as fit into one request, and into one rerun.
 const JOBS_PER_BODY: u64 = 17;
 const JOBS_PER_RERUN: u64 = 37;
+/// An edit stores each job again, and these exceed the limit if they are proposed together.
+const JOBS_PER_EDIT: usize = 100;
 const CONCURRENT_REQUESTS: usize = 10;
 /// Ten requests that each add less than this cannot come near the chart's limit.
 const HARMLESS_BYTES: u64 = 32 * MIB;
@@ -234,6 +236,11 @@ fn read_all_jobs(probe: &mut Probe) {
     probe.ok(&endpoints::PlanRows("large".to_owned()), "", &json!({ "rows": rows }));
 }
 
+fn edit_large_jobs(probe: &mut Probe) {
+    let edit = json!({ "do": "edit", "set": { "comment": "c" }, "select": { "ids": all_ids()[..JOBS_PER_EDIT] } });
+    assert_eq!(probe.ok_once(&endpoints::ChangeJobs, &edit)["changed"], JOBS_PER_EDIT);
+}
+
 fn fail_all_jobs(probe: &mut Probe) {
     let claim = json!({ "worker": { "id": "w" }, "queues": ["q"], "max": 1000, "start": true, "lease_ms": 600_000 });
     probe.ok(&endpoints::Claim, "", &claim);
@@ -291,6 +298,7 @@ fn request_of_any_route_with_large_jobs_fits_in_memory() {
     let same_keys: Vec<Value> = (1..=JOBS).map(|id| json!({ "kind": "x", "unique": format!("key-{id}") })).collect();
     probe.ok_once(&endpoints::SubmitJobs, &json!({ "jobs": same_keys }));
     probe.change_all(json!({ "do": "priority", "priority": 5 }));
+    edit_large_jobs(probe);
 
     // The jobs have failed.
     fail_all_jobs(probe);
