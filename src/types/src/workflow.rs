@@ -107,7 +107,7 @@ pub enum WaitRole {
     Ordinary,
     /// The wait undoes earlier work, so only a forced cancellation stops it.
     Compensation,
-    /// The wait's children are being canceled, and the final run begins once they have ended.
+    /// The wait's children are being canceled, and the final run or the undos begin once they have ended.
     Stopping,
 }
 

@@ -1,20 +1,21 @@
-//! A final run begins only after the job's children have ended, and spares the waits that compensate.
+//! A final run or an undo begins only after the job's children have ended, and spares the waits that compensate.
 
 use raftq_types::{
     command::{
-        CancelHow,
-        LeaseAction::{self, Suspend},
+        CancelHow, Claim, ClaimTarget,
+        LeaseAction::{self, Record, Suspend},
+        LeaseActionModifier,
     },
     feature_level::FeatureLevel,
     ids::JobId,
     job::{LEASE_MS_DEFAULT, Spec, Status},
-    workflow::{NewSteps, Receipt, RunReport, StepStatus},
+    workflow::{HistoryReport, NewSteps, Receipt, RunReport, StepStatus, StepType},
 };
 
 use crate::harness::{
-    log::{cancel, spec},
+    log::{cancel, claim, spec},
     replica::Replica,
-    workflows::{all, child, fail, sleep, succeed, with_receipt, with_report},
+    workflows::{abandon, all, child, fail, sleep, succeed, with_receipt, with_report},
 };
 
 fn suspend_to_compensate(steps: NewSteps) -> LeaseAction {
@@ -53,6 +54,50 @@ fn cancel_parent_waits_for_its_running_child() {
         assert_eq!(replica.statuses(parent), [step_status]);
         assert_eq!(replica.job(child).failure_owner(), None);
     }
+}
+
+/// Returns a canceled parent with a pending undo, and the two children of its abandoned step, which are still stopping.
+fn canceled_order_with_race_losers(replica: &mut Replica) -> (JobId, Vec<JobId>) {
+    let parent = replica.submit(spec());
+    let wanted = ClaimTarget::Ids(vec![parent]);
+    replica.claim(Claim { wanted, steps: true, step_outcomes: true, undo: true, ..claim(true) });
+    let history = HistoryReport { undos: vec!["pay".into()], ..HistoryReport::default() };
+    let pay = Record(all("pay", vec![child(); 3]));
+    replica.call(parent, LeaseAction::With(Box::new(pay), LeaseActionModifier::History(Box::new(history))));
+
+    let running = replica.child_ids(parent)[..2].to_vec();
+    running.iter().for_each(|child| replica.resume(*child));
+    replica.call(parent, Record(abandon("pay", StepType::Children)));
+    replica.call(parent, Suspend(NewSteps::default()));
+    replica.accept(cancel(parent.0, CancelHow::Waiting));
+    (parent, running)
+}
+
+#[test]
+fn cancel_parent_undoes_only_after_the_children_of_its_abandoned_step() {
+    let mut replica = Replica::new();
+    let (parent, children) = canceled_order_with_race_losers(&mut replica);
+    let history = (replica.steps(parent), replica.children(parent));
+
+    for (child, ending) in children.into_iter().zip([succeed("1"), fail()]) {
+        replica.reload();
+        assert_eq!(replica.status(parent), Status::Blocked);
+        replica.call(child, ending);
+    }
+
+    assert_eq!(replica.status(parent), Status::Queued);
+    assert_eq!((replica.steps(parent), replica.children(parent)), history);
+}
+
+#[test]
+fn force_cancellation_during_the_wait_for_race_losers_leaves_their_step_abandoned() {
+    let mut replica = Replica::new();
+    let (parent, _) = canceled_order_with_race_losers(&mut replica);
+
+    replica.accept(cancel(parent.0, CancelHow::Force));
+
+    assert_eq!(replica.status(parent), Status::Canceled);
+    assert_eq!(replica.statuses(parent), [StepStatus::Abandoned]);
 }
 
 #[test]
@@ -99,7 +144,7 @@ fn lose_last_attempt_waits_for_the_children_before_the_final_run() {
     let mut slow = child();
     slow.policy.lease_ms = 10 * LEASE_MS_DEFAULT;
     let parent = replica.begin_with_outcomes(fragile);
-    replica.call(parent, LeaseAction::Record(all("pay", vec![slow])));
+    replica.call(parent, Record(all("pay", vec![slow])));
     let child = replica.child_ids(parent)[0];
     replica.resume(child);
 

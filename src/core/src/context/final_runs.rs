@@ -2,18 +2,21 @@
 //!
 //! A handler that undid a child's work while the child was still running could refund before the charge. A step with
 //! children is therefore treated like a running step: it is asked to stop, and keeps its outcome if it succeeds anyway.
+//! Undos also wait for the children of steps that are closed already, such as the loser of a race.
+
+use std::collections::BTreeMap;
 
 use raftq_types::{
     command::CancelHow,
     ids::JobId,
     job::Job,
     limits,
-    workflow::{StepType, WaitRole},
+    workflow::{Child, OpenWait, StepStatus, StepType, WaitRole},
 };
 
 use crate::{
     context::{ApplyContext, authorized_job::AuthorizedJob},
-    rows::workflow::StepId,
+    rows::workflow::{StepId, StoredChild},
 };
 
 impl ApplyContext<'_> {
@@ -39,9 +42,58 @@ impl ApplyContext<'_> {
         let interrupted = (interrupted.len() <= limits::RUNNING_STEPS_MAX).then_some(interrupted);
         let target = AuthorizedJob::system(id);
         self.change_silently(target, |job, _| job.step_state_mut().interrupted = interrupted);
+        self.await_children_of_closed_steps(id);
         if self.awaits_stopping_children(id) {
             self.change(target, |job, _| job.workflow_mut().is_suspended = true);
         }
+    }
+
+    /// Opens a wait again for each closed step whose children are still stopping, if the job is about to run its undos.
+    fn await_children_of_closed_steps(&mut self, id: JobId) {
+        let job = &self.state.live[&id];
+        let Some(workflow) = job.workflow().filter(|_| job.is_undoing()) else { return };
+
+        let mut unfinished: BTreeMap<StepId, Vec<(u32, Child)>> = BTreeMap::new();
+        let first = StepId { job: id, position: workflow.first_step }.child_key(0);
+        self.state.changes.scan_prefix(self.rows, first).for_each(|key, stored| {
+            let (step, index) = key.slot();
+            if let StoredChild::Awaited(child @ Child { is_owned: true, .. }) = stored
+                && self.state.waits.get(step).is_none()
+            {
+                unfinished.entry(step).or_default().push((index, child));
+            }
+        });
+
+        for (step, mut children) in unfinished {
+            children.retain_mut(|(_, child)| {
+                child.id = self.follow_continuations(child.id);
+                self.live_job(child.id).is_some_and(|job| !job.awaits_retry())
+            });
+            if children.is_empty() {
+                continue;
+            }
+
+            let wait = OpenWait {
+                name: self.read_step(step).name,
+                step_type: StepType::Children,
+                deadline: None,
+                signal: None,
+                pending: children.len() as u32,
+                failed: 0,
+                role: WaitRole::Stopping,
+            };
+            self.state.waits.put(&mut self.state.changes, step, wait);
+            for (index, child) in children {
+                self.state.waits.add_child(&mut self.state.changes, (step, index), child);
+            }
+        }
+    }
+
+    /// Returns whether this wait only delays the undos. Its step is closed, and takes no outcome from its children.
+    pub(super) fn is_wait_of_closed_step(&self, id: StepId, wait: &OpenWait) -> bool {
+        self.state.rules().workflows_keep_history
+            && wait.role == WaitRole::Stopping
+            && self.read_step(id).status != StepStatus::Waiting
     }
 
     /// Returns whether the job must stay suspended, whatever else happens to its steps.

@@ -86,6 +86,13 @@ impl ApplyContext<'_> {
 
         let child = self.state.waits.remove_child(&mut self.state.changes, slot);
         let mut wait = self.state.waits.get(id).expect("an awaited child has an open wait").clone();
+        wait.pending -= 1;
+        if self.is_wait_of_closed_step(id, &wait) {
+            return match wait.pending {
+                0 => self.end_stopped_wait(id),
+                _ => self.state.waits.put(&mut self.state.changes, id, wait),
+            };
+        }
 
         // A parent that has stopped its child never receives the child's failure, such as that of a compensation.
         let is_received = child.is_owned && wait.role != WaitRole::Stopping;
@@ -94,7 +101,6 @@ impl ApplyContext<'_> {
         }
 
         let PendingOutcome { outcome, shared_bytes } = self.fit_into_parent(id.job, pending);
-        wait.pending -= 1;
         wait.failed += u32::from(outcome.status != Status::Success);
         let row = if shared_bytes.is_some() {
             self.use_shared_result(id.job, child.id);

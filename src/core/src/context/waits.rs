@@ -70,9 +70,12 @@ impl ApplyContext<'_> {
         }
     }
 
-    /// Makes a step void whose wait has been removed.
+    /// Makes a step void whose wait has been removed, unless the step was closed before.
     pub(super) fn mark_canceled(&mut self, id: StepId) {
         let mut step = self.read_step(id);
+        if step.status != StepStatus::Waiting && self.state.rules().workflows_keep_history {
+            return;
+        }
         step.status = StepStatus::Canceled;
         step.ended_at = Some(self.wall());
 

@@ -81,6 +81,13 @@ impl StepId {
     }
 }
 
+impl ChildKey {
+    /// Returns the step and the child's index in it.
+    pub fn slot(self) -> (StepId, u32) {
+        (StepId { job: self.job, position: (self.id >> 32) as u32 }, self.id as u32)
+    }
+}
+
 /// The key of the position of the op's step with this name.
 pub fn step_name_key(job: JobId, op: u32, name: &str) -> StepNameKey {
     StepNameKey { job, id: hash(name, op) }
@@ -216,7 +223,8 @@ pub fn scan_children(
     mut visit: impl FnMut((u32, u32), Child, Option<Box<ChildOutcome>>) -> bool,
 ) {
     rows.scan_prefix(first.child_key(index)).visit_while(|key, stored| {
-        let place = ((key.id >> 32) as u32, key.id as u32);
+        let (step, index) = key.slot();
+        let place = (step.position, index);
         match stored {
             StoredChild::Awaited(child) => visit(place, child, None),
             StoredChild::Ended(child, outcome) => visit(place, child, Some(outcome)),

@@ -1,4 +1,8 @@
-//! Stores which steps have an undo and which undos have run, and begins and ends the phase in which they run.
+//! Tracks the undos of a job's steps.
+//!
+//! A worker declares a step's undo before the step starts, which makes the undo *pending*. After a cancellation or a
+//! step's error, the job is *undoing*: its runs only execute undos, and record each as a step named `undo(NAME)`. Once no
+//! undo is pending, the job ends.
 //!
 //! ```text
 //!   cancel, or a step's error ──► children stop ──► undo runs ──► canceled, or failed with that error
@@ -19,7 +23,7 @@ use crate::{
     rows::workflow::{StepId, step_name_key},
 };
 
-/// Marks the undos of these steps as pending. A step that the job does not have yet is stored as started.
+/// Marks the undos of these steps as pending. If a step is not stored yet, this stores it with the status `Started`.
 pub fn declare(context: &mut ApplyContext, target: AuthorizedJob, names: &[Arc<str>]) {
     for name in names {
         let stored = find_step(context, target.id(), name).map(|id| (id, context.read_step(id)));
@@ -29,7 +33,7 @@ pub fn declare(context: &mut ApplyContext, target: AuthorizedJob, names: &[Arc<s
 
         context.change(target, |job, writer| {
             let (id, step) = match stored {
-                // A step without an outcome is about to start again.
+                // The step has no outcome and is about to start again, so later replays must call it.
                 Some((id, step)) if step.status.is_void() => {
                     (id, Step { required_in: Some(job.acceptances()), ..*step })
                 }
@@ -59,7 +63,7 @@ fn add_started_step(job: &mut Job, writer: &mut JobRowWriter, name: &Arc<str>) -
     (id, step)
 }
 
-/// Returns the step whose pending undo this step records.
+/// If `planned` is a successful `undo(NAME)`, returns the step `NAME`, provided that its undo is pending.
 fn undone_step(context: &ApplyContext, planned: &PlannedStep) -> Option<(StepId, Box<Step>)> {
     let has_succeeded = matches!(planned.new.action, StepAction::Run { outcome: Ok(_), .. });
     let name =
@@ -69,7 +73,7 @@ fn undone_step(context: &ApplyContext, planned: &PlannedStep) -> Option<(StepId,
     Some((id, context.read_step(id))).filter(|(_, step)| step.undo == StepUndo::Pending)
 }
 
-/// Marks the undos that these steps record as done.
+/// For each `undo(NAME)` among these steps, marks the undo of the step `NAME` as done.
 pub(super) fn complete(context: &mut ApplyContext, target: AuthorizedJob, planned: &[PlannedStep]) {
     for planned in planned {
         let Some((id, step)) = undone_step(context, planned) else { continue };
@@ -87,14 +91,17 @@ pub(super) fn complete(context: &mut ApplyContext, target: AuthorizedJob, planne
     }
 }
 
-/// Returns whether the job undoes its steps before it fails with this error. After a cancellation that a handler has
-/// received as an error, the handler's own steps compensate unless it has declared undos.
+/// Returns whether this failure makes the job run its undos. Only a step's error does, and not a bug in the handler.
+///
+/// A job that uses `compensate_on_cancel` cleans up in its own steps once it has been canceled. From then on, it runs
+/// undos only if it has declared some.
 pub fn follows_failure(job: &Job, failure: &FailureDetails) -> bool {
     failure.step_failed && !job.is_undoing() && (job.pending_undos() > 0 || job.undoes_on_cancel())
 }
 
-/// Begins to undo the steps of a job whose lease has just ended with this failure.
+/// Makes a job run its undos after this failure. The job stores the error, and fails with it afterward.
 pub fn begin_after_failure(job: &mut Job, failure: &FailureDetails) {
+    // The job was canceled before it failed, so it ends as canceled.
     if job.is_compensating() {
         return job.begin_undo(UndoCause::Canceled);
     }
@@ -114,13 +121,13 @@ pub fn finish(job: &mut Job, writer: &mut JobRowWriter) {
     let Some(UndoCause::Failed { error, failed_steps }) = state.undo.cause.take().map(|cause| *cause) else {
         return job.cancel_rest(writer.clocks.wall);
     };
-    // A job that gives up reports the cause of its final run as its error.
+    // `give_up` takes the job's error from `final_run`.
     state.final_run = Some(error);
     job.workflow_mut().failed_steps = failed_steps;
     attempt::give_up(job, writer);
 }
 
-/// Returns whether a child has undone its work, so that only a new job can do that work.
+/// Returns whether a child has run its undos. A retry of its parent must then submit a new child.
 pub fn has_undone(context: &ApplyContext, child: JobId) -> bool {
     context.state.rules().workflows_keep_history
         && context.find_unchecked(child).is_some_and(|found| found.job().undone_step().is_some())
