@@ -133,16 +133,37 @@ fn signal_without_wait_wakes_the_job_and_wins_against_later_signals() {
 }
 
 #[test]
-fn signal_busy_entity_wakes_it_once_for_each_name() {
+fn signal_busy_entity_wakes_it_once_until_its_workers_change() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
+    let queue = session.task(1)["queue"].take();
+    let register = |id: &str, instance: &str, queue: &Value| {
+        let entry = json!({"instance": instance, "queues": [queue], "ttl_ms": 3_600_000});
+        session.put(&format!("/v1/workers/{id}"), &entry).ok();
+    };
+    let assert_wakes_once = || {
+        signal(&session, "deposit");
+        assert_eq!(session.status(1), "queued");
+        suspend(&session, &claim_with_undos(&session), &json!([]));
+        signal(&session, "deposit");
+        assert_eq!(session.status(1), "blocked");
+    };
+    register("old", "1", &queue);
     session.submit(&session.task(1));
     suspend(&session, &claim_with_undos(&session), &json!([{"name": "nap", "type": "sleep", "ms": 3_600_000}]));
 
-    signal(&session, "deposit");
-    suspend(&session, &claim_with_undos(&session), &json!([]));
-    signal(&session, "deposit");
+    assert_wakes_once();
+    register("old", "2", &queue);
+    assert_wakes_once();
+    register("new", "3", &queue);
+    assert_wakes_once();
+    // The old worker may have got the last replay.
+    session.post("/v1/workers/old/evict", &json!({"force": true})).ok();
+    assert_wakes_once();
 
+    register("new", "3", &queue);
+    register("unrelated", "4", &json!("other"));
+    signal(&session, "deposit");
     assert_eq!(session.status(1), "blocked");
 }
 

@@ -174,6 +174,8 @@ impl Session {
             kind: Some("rust".into()),
             host: Some(self.claim.worker.host.to_string()),
             pid: Some(self.claim.worker.pid),
+            // A restarted container can have the same ID, host and process ID.
+            instance: Some(format!("{:016x}", rand::random::<u64>())),
             version: Some(env!("CARGO_PKG_VERSION").into()),
             slots: Some(self.slot_count),
             ttl_ms: Some(millis(REGISTRATION_TTL)),

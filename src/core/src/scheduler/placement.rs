@@ -326,6 +326,12 @@ impl State {
         }
     }
 
+    /// Returns a hash of the registered worker processes that could claim the job.
+    pub(crate) fn serving_processes(&self, job: &Job) -> u64 {
+        let serving = self.workers.processes_by_offer().filter(|(offer, _)| self.serves(offer, job));
+        serving.fold(0, |all, (_, processes)| all ^ processes)
+    }
+
     fn serves(&self, offer: &WorkerOffer, job: &Job) -> bool {
         let kind = &job.current_op().kind;
         if offer.is_pool { self.pool_accepts(kind, &job.shape) } else { offer.accepts(self.rules(), kind, &job.shape) }

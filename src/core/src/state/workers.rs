@@ -6,6 +6,7 @@ use std::{
 };
 
 use raftq_types::ids::ClusterMs;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::rows::{
     RegisteredWorker, RowChanges, RowReader, StartFailureStreak, TypedRows, WorkerDetails, WorkerOffer, WorkerRecord,
@@ -19,9 +20,16 @@ pub struct WorkerRegistry {
     /// The expiry times of the cooldowns of unhealthy workers.
     cooldowns: BTreeSet<(ClusterMs, Arc<str>)>,
     /// The workers with each distinct offer. Most workers have the same resources.
-    offers: BTreeMap<WorkerOffer, BTreeSet<Arc<str>>>,
+    offers: BTreeMap<WorkerOffer, OfferingWorkers>,
     /// The user whose token registered each worker.
     owners: BTreeMap<Arc<str>, Box<str>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OfferingWorkers {
+    names: BTreeSet<Arc<str>>,
+    /// The XOR of each worker's [`process_hash`].
+    processes: u64,
 }
 
 impl WorkerRegistry {
@@ -46,7 +54,9 @@ impl WorkerRegistry {
             self.by_expiry.insert((worker.expires, id.clone()));
         }
         self.cooldowns.extend(worker.cooldown_until().map(|until| (until, id.clone())));
-        self.offers.entry(worker.offer()).or_default().insert(id.clone());
+        let offering = self.offers.entry(worker.offer()).or_default();
+        offering.names.insert(id.clone());
+        offering.processes ^= process_hash(&id, &worker);
         self.by_name.insert(id, worker);
     }
 
@@ -59,8 +69,9 @@ impl WorkerRegistry {
         }
         let offer = worker.offer();
         let offering = self.offers.get_mut(&offer).expect("every known worker is counted");
-        offering.remove(id);
-        if offering.is_empty() {
+        offering.names.remove(id);
+        offering.processes ^= process_hash(id, &worker);
+        if offering.names.is_empty() {
             self.offers.remove(&offer);
         }
     }
@@ -75,7 +86,12 @@ impl WorkerRegistry {
     }
 
     pub fn by_offer(&self) -> impl Iterator<Item = (&WorkerOffer, &BTreeSet<Arc<str>>)> {
-        self.offers.iter()
+        self.offers.iter().map(|(offer, workers)| (offer, &workers.names))
+    }
+
+    /// Returns each offer with a hash that changes whenever one of its workers starts, restarts or leaves.
+    pub fn processes_by_offer(&self) -> impl Iterator<Item = (&WorkerOffer, u64)> {
+        self.offers.iter().map(|(offer, workers)| (offer, workers.processes))
     }
 
     pub fn offer_of(&self, worker: &str) -> Option<&WorkerOffer> {
@@ -113,4 +129,8 @@ impl WorkerRegistry {
         edit(&mut registration.worker.more);
         self.store(changes, id.clone(), registration);
     }
+}
+
+fn process_hash(id: &str, worker: &WorkerRecord) -> u64 {
+    xxh3_64_with_seed(id.as_bytes(), worker.capabilities.instance)
 }

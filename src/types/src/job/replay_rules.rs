@@ -11,7 +11,7 @@ use crate::{
     refusal::Refusal,
 };
 
-/// The number of signal names that a job remembers. A forgotten name only costs another replay.
+/// The number of waking signals that a job remembers. A forgotten one only costs another replay.
 const WAKING_SIGNALS_KEPT: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,8 +28,9 @@ pub struct ReplayRules {
     pub diverged_runs: u32,
     /// Whether the code was accepted during the current run, which may still diverge.
     pub accepts_run: bool,
-    /// The signals that have woken the job although no wait matched them, oldest first.
-    pub waking_signals: Vec<Arc<str>>,
+    /// The signals that have woken the job although no wait matched them, oldest first. Each is a hash of the signal's
+    /// name and of the worker processes that served the job at that time.
+    pub waking_signals: Vec<u64>,
     /// Whether new signals stay in the mailbox until the woken job has opened its waits.
     pub holds_signals: bool,
 }
@@ -56,11 +57,11 @@ impl ReplayRules {
         self.accepts_run = false;
     }
 
-    pub fn note_waking_signal(&mut self, name: Arc<str>) {
+    pub fn note_waking_signal(&mut self, signal: u64) {
         if self.waking_signals.len() == WAKING_SIGNALS_KEPT {
             self.waking_signals.remove(0);
         }
-        self.waking_signals.push(name);
+        self.waking_signals.push(signal);
         self.holds_signals = true;
     }
 }
