@@ -57,6 +57,7 @@ COMPANION_FIELDS: dict[tuple[str, str], Fields] = {
     ("LeaseItem", "steps"): {"do": "record"},
     ("LeaseItem", "reached"): {"do": "record"},
     ("LeaseItem", "running"): {"do": "record"},
+    ("Signal", "op"): {"name": "s", "step": "s"},
     ("WorkerEntry", "kinds"): {"queues": ["edges"]},
     ("SetQueue", "for_ms"): {"paused": True},
 }
@@ -71,7 +72,6 @@ OTHERS = {
     ("LeaseItem", "do"),
     ("LeaseItem", "job"),
     ("LeaseItem", "lease"),
-    ("Signal", "op"),
 }
 
 

@@ -111,6 +111,23 @@ fn fail_attempt_with_retries_left_does_not_count_toward_max_fails() {
     assert_eq!([retried, other].map(|id| replica.status(id)), [Status::Delayed, Status::Queued]);
 }
 
+/// The forecast of a cancellation skips a group's callbacks if none can end, which spares it a visit for each chunk.
+#[test]
+fn forecast_cancellation_skips_callbacks_only_while_the_outcome_stays_open() {
+    let mut replica = Replica::new();
+    let members = [(); 6].map(|()| replica.submit(member(FailureRule::Error)));
+    replica.submit_all([Status::Success, Status::Error].map(|status| callback(Some(status))));
+    let visits = |replica: &Replica, count| replica.state.can_group_waiters_reject(&replica.rows, members[5], count);
+
+    assert!(visits(&replica, 1), "the first cancellation rules out a success");
+    replica.accept(cancel(members[0].0, CancelHow::Waiting));
+    assert!(!visits(&replica, 3), "the other members can still fail");
+    assert!(visits(&replica, 5), "no member would be left to fail");
+
+    replica.submit(member(FailureRule::Error));
+    assert!(visits(&replica, 1), "the callback does not wait for the new member");
+}
+
 #[test]
 fn fail_member_of_very_large_group_holds_all_other_members() {
     const MEMBERS: usize = 12_000;

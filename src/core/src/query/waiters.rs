@@ -96,7 +96,7 @@ impl State {
             || batches.counted_memberships(id).iter().any(|place| can_decide(place.batch))
     }
 
-    /// An earlier cancellation has ended the callbacks that need success, and those that need a failure wait for the
+    /// An earlier cancellation has doomed the callbacks that need success, and those that need a failure wait for the
     /// last live member. That holds only if every callback waits for all members.
     fn stays_undecided(&self, batch: &Batch, canceled: u64) -> bool {
         let counts = self.batch_counts(batch, |_| true);

@@ -2,7 +2,7 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 45] = [
+pub const UNSET_FIELDS: [&str; 44] = [
     ".Batch.finished.fair.error",
     ".Batch.has_ended",
     ".Batch.is_outdated",
@@ -16,7 +16,6 @@ pub const UNSET_FIELDS: [&str; 45] = [
     ".CapableWorker[].resources",
     ".CapableWorker[].failure_streak",
     ".Job.extras.unique.Extended[].failed_steps",
-    ".Job.extras.unique.Extended[].final_run.Extended[].accepts_run",
     ".Job.extras.unique.Extended[].final_run.Extended[][].rejection",
     ".Job.extras.unique.Extended[].first_step",
     ".Job.extras.unique.Extended[].has_news",

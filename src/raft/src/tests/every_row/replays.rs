@@ -4,7 +4,7 @@ use raftq_types::workflow::{Divergence, HistoryReport};
 
 use super::*;
 
-/// Leaves a workflow that has diverged again after its code was accepted.
+/// Leaves a workflow that has diverged again after its code was accepted, and whose code is accepted during its next run.
 pub async fn diverged(leader: &Node) {
     let id = submit_workflow(leader).await;
     let lease = claim_workflow(leader, id).await;
@@ -16,6 +16,10 @@ pub async fn diverged(leader: &Node) {
     diverge(leader, id, lease).await;
     propose_ok(leader, Command::AcceptCode { ids: vec![id] }).await;
     diverge(leader, id, claim_workflow(leader, id).await).await;
+
+    propose_ok(leader, Command::Requeue { ids: vec![id] }).await;
+    claim_workflow(leader, id).await;
+    propose_ok(leader, Command::AcceptCode { ids: vec![id] }).await;
 }
 
 /// Leaves a workflow that a signal has woken, although no wait matches it.
