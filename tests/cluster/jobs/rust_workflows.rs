@@ -1,6 +1,10 @@
 //! The Rust client's workflows on a `TestNode`.
 
-use std::{future::pending, time::Duration};
+use std::{
+    future::{pending, ready},
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
 
 use anyhow::Context;
 use raftq_client::{
@@ -15,6 +19,9 @@ use crate::harness::rust_client::{DEADLINE, start_node};
 const SHORT: Duration = Duration::from_millis(100);
 /// More than one page of results, and than one request of the waiter.
 const MANY: u64 = 1001;
+
+/// Whether the deployed code has renamed a step of [`Flow::RenamedUndo`].
+static IS_RENAMED: AtomicBool = AtomicBool::new(false);
 
 /// Fails in its first attempt if the number is 0.
 #[derive(Serialize, Deserialize)]
@@ -33,6 +40,9 @@ enum Flow {
     ChangedRace,
     TryJoin,
     Channel,
+    LongTimer,
+    ExpiredTimer,
+    RenamedUndo,
 }
 
 impl Kind for Square {
@@ -91,6 +101,25 @@ async fn run_flow(flow: Flow, task: Task) -> Result<Value, Failure> {
             let forward = async { task.wait_for::<u8>("number").await.map(|number| sender.send(number)) };
             json!(tokio::join!(forward, receiver).1?)
         }
+        Flow::LongTimer => json!(tokio::time::timeout(5 * SHORT, task.wait_for::<()>("approval")).await.is_ok()),
+        Flow::ExpiredTimer => {
+            let is_paid = tokio::select! {
+                biased;
+                paid = task.step("card", async || Ok(())) => paid.is_ok(),
+                () = ready(()), if task.attempt() > 1 => false,
+            };
+            task.step("invoice", async || Ok(())).await?;
+            if task.attempt() == 1 {
+                return Err("flaky".into());
+            }
+            json!(is_paid)
+        }
+        Flow::RenamedUndo => {
+            for name in if IS_RENAMED.load(Ordering::SeqCst) { ["reserve", "pay"] } else { ["reserve", "charge"] } {
+                task.step(name, async || Ok(())).undo(async |_| Ok(())).await?;
+            }
+            task.wait_for("approval").await?
+        }
         Flow::FailingChild => json!(task.all("parts", [2, 0].map(Square)).await.context("cannot build")?),
         Flow::Cycle => task.child("loop", NewJob::new(&Square(1)).after(task.id())).await?,
         Flow::InvalidChild => task.child("bad", NewJob::new(&Square(1)).queue("a b")).await?,
@@ -122,6 +151,20 @@ async fn error_of(job: &JobHandle) -> String {
         Err(WaitError::Failed(failure)) => failure.error.expect("an error"),
         other => panic!("expected a failed job, got {other:?}"),
     }
+}
+
+async fn wait_for_summary(client: &Client, job: &JobHandle, condition: fn(&Value) -> bool) -> anyhow::Result<Value> {
+    loop {
+        let summary = client.get(&format!("/v1/jobs/{}/steps/summary", job.id())).await?;
+        if condition(&summary) {
+            return Ok(summary);
+        }
+        tokio::time::sleep(SHORT).await;
+    }
+}
+
+fn is_diverged(summary: &Value) -> bool {
+    !summary["diverged"].is_null()
 }
 
 async fn check_rules(client: &Client) -> anyhow::Result<()> {
@@ -158,12 +201,12 @@ async fn check_rules(client: &Client) -> anyhow::Result<()> {
 /// Rust gives up steps by dropping them, which the conformance suite covers only for a plain race.
 async fn check_dropped_steps(client: &Client) -> anyhow::Result<()> {
     assert_eq!(client.submit(Flow::TimerRace).await?.wait().await?, false);
-    let job = client.submit(Flow::ChangedRace).await?;
-    let path = format!("/v1/jobs/{}/steps/summary", job.id());
-    while client.get::<Value>(&path).await?["diverged"].is_null() {
-        tokio::time::sleep(SHORT).await;
+    assert_eq!(client.submit(Flow::LongTimer).await?.wait().await?, false);
+    for (flow, step) in [(Flow::ChangedRace, "invoice"), (Flow::ExpiredTimer, "card")] {
+        let job = client.submit(flow).retries(1).backoff(Duration::ZERO, Duration::ZERO).await?;
+        assert_eq!(wait_for_summary(client, &job, is_diverged).await?["diverged"]["steps"], json!([step]));
+        job.cancel().await?;
     }
-    job.cancel().await?;
 
     let job = client.submit(Flow::TryJoin).unique("join").await?;
     assert!(error_of(&job).await.ends_with("broken"));
@@ -171,11 +214,7 @@ async fn check_dropped_steps(client: &Client) -> anyhow::Result<()> {
     job.retry().await?;
     assert_eq!(job.wait().await?, json!([1, 2]), "the failure has not abandoned the sibling");
 
-    let job = client.submit(Flow::Channel).unique("channel").await?;
-    while job.info().await?.status != JobStatus::Blocked {
-        tokio::time::sleep(SHORT).await;
-    }
-    assert!(format!("{:?}", job.log().await?).contains("move I/O and timers into a step"));
+    client.submit(Flow::Channel).unique("channel").await?;
     assert_eq!(client.signal("channel", "number", 7).await?.wait().await?, 7);
     Ok(())
 }
@@ -186,6 +225,34 @@ async fn run_workflows_on_node_with_one_slot_follows_rules() -> anyhow::Result<(
     let client = node.client();
     with_worker(&client, 1, Box::pin(check_rules(&client))).await?;
     with_worker(&client, 1, Box::pin(check_dropped_steps(&client))).await
+}
+
+#[tokio::test]
+async fn cancel_after_accepted_rename_undoes_the_new_step_and_the_rest_after_a_rollback() -> anyhow::Result<()> {
+    let node = start_node().await;
+    let client = node.client();
+    let test = async {
+        let job = client.submit(Flow::RenamedUndo).await?;
+        while job.info().await?.status != JobStatus::Blocked {
+            tokio::time::sleep(SHORT).await;
+        }
+        IS_RENAMED.store(true, Ordering::SeqCst);
+        job.send_signal("wake", ()).await?;
+        wait_for_summary(&client, &job, is_diverged).await?;
+        job.accept_code().await?;
+        wait_for_summary(&client, &job, |summary| summary["pending_undos"] == 3).await?;
+
+        job.cancel().await?;
+        let summary = wait_for_summary(&client, &job, is_diverged).await?;
+        assert_eq!([&summary["diverged"]["steps"], &summary["pending_undos"]], [&json!(["charge"]), &json!(2)]);
+        assert!(summary["diverged"]["message"].to_string().contains("cancel --force"), "{summary}");
+
+        IS_RENAMED.store(false, Ordering::SeqCst);
+        assert!(job.wait().await.is_err());
+        assert_eq!(job.info().await?.status, JobStatus::Canceled);
+        Ok(())
+    };
+    with_worker(&client, 1, Box::pin(test)).await
 }
 
 #[tokio::test]

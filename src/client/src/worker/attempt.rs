@@ -113,7 +113,7 @@ impl Attempt {
 
         let outcome = tokio::join!(handling, renewing).0?;
         if outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS) {
-            self.task.workflow().change(|run| run.prepare_success());
+            self.task.workflow().change(|run| run.release_abandonments());
         }
 
         while self.task.workflow().inspect(|run| run.demand().has_call) {

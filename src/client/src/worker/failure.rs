@@ -154,7 +154,8 @@ impl Failure {
 
     /// Adds the original error of the failed step. The handler never sees that error, which is unavailable in a replay.
     pub(super) fn with_step_source(self, task: &Task) -> Self {
-        let original = self.failed_step().and_then(|step| task.workflow().change(|run| run.take_original_error(step)));
+        let original =
+            self.failed_step().and_then(|step| task.workflow().change(|run| run.original_errors.remove(step)));
         Self { step_source: original.and_then(|original| original.source), ..self }
     }
 

@@ -130,8 +130,8 @@ impl Worker {
         Self { stop_timeout: Some(stop_timeout), ..self }
     }
 
-    /// Sets how long a workflow that needs a wait stays in memory for I/O or timers outside its steps, while other jobs
-    /// can use its slot. After that, the job suspends with a warning in its log. The default is 30 s.
+    /// Sets how long a blocked workflow stays in memory if a combinator such as `FuturesUnordered` hides whether it has
+    /// I/O or timers outside its steps. After that, the job suspends with a warning in its log. The default is 30 s.
     pub fn pending_work_timeout(self, timeout: Duration) -> Self {
         Self { pending_work_timeout: timeout.min(PENDING_WORK_TIMEOUT_MAX), ..self }
     }

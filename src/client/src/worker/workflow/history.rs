@@ -122,10 +122,6 @@ impl StoredStep {
         }
     }
 
-    pub fn is_abandoned(&self) -> bool {
-        self.record.status == StepStatus::Abandoned
-    }
-
     /// Returns how long the step took until its outcome.
     pub fn duration(&self) -> Duration {
         Duration::from_millis(self.record.ended_at.map_or(0, |end| end.0.saturating_sub(self.record.started_at.0)))

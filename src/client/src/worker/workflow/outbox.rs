@@ -27,7 +27,7 @@ pub(super) struct Outbox {
     is_call_requested: bool,
     is_call_in_flight: bool,
     /// No step can start until everything that is queued has committed.
-    blocks_next_step: bool,
+    pub blocks_next_step: bool,
 }
 
 impl Outbox {
@@ -50,10 +50,6 @@ impl Outbox {
         self.is_settled()
             && self.held_abandonments.is_empty()
             && steps_in_call(&self.held_waits) == self.held_waits.len()
-    }
-
-    pub fn blocks_next_step(&self) -> bool {
-        self.blocks_next_step
     }
 
     /// Returns the steps of the next `record` call.

@@ -285,7 +285,7 @@ impl<'a> Step<'a> {
                 // The handler sees only what is recorded.
                 tracing::warn!(step = &*self.name, error = %failure, "step failed");
                 let spec = failure.to_step_spec();
-                self.task.workflow().change(|run| run.keep_original_error(&self.name, failure));
+                self.task.workflow().change(|run| run.original_errors.insert(Arc::clone(&self.name), failure));
                 spec
             }
             Err(failure) => return self.fail_attempt(failure),

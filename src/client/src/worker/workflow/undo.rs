@@ -57,13 +57,12 @@ impl<T, F: Future> Future for StepFuture<T, F> {
 /// Runs the undos that the handler has supplied, and returns how the run has ended.
 pub(super) async fn run_undos(task: &Task) -> Failure {
     task.drop_held_updates();
-    let (due, mut code) =
-        task.workflow().change(|run| (run.begin_undos(task.interrupt()), mem::take(&mut run.undos.code)));
+    let (due, mut code) = task.workflow().change(|run| (run.begin_undos(), mem::take(&mut run.undos.code)));
     let undos = async move {
         for (name, output) in due {
             let undo = code.remove(&name).expect("each declared undo has code");
             Step::undo(task, &name, || undo(output)).await;
         }
     };
-    drive(task, undos).await.err().unwrap_or_else(|| task.workflow().change(|run| run.finish_undos()))
+    drive(task, undos).await.err().unwrap_or_else(|| task.workflow().change(|run| run.finish_undos(task.interrupt())))
 }

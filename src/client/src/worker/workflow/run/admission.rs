@@ -37,11 +37,7 @@ impl Run {
         let rival = signal.and_then(|signal| self.admission.listeners.insert(Arc::clone(signal), Arc::clone(name)));
         if let Some(stored) = self.history.get(name) {
             if let Some(difference) = stored.difference(&call.shape) {
-                self.diverge(
-                    vec![Arc::clone(name)],
-                    &format!("the handler has changed the {difference} of"),
-                    interrupt,
-                );
+                self.diverge(vec![Arc::clone(name)], &format!("has changed the {difference} of"), interrupt);
             }
             return Ok(());
         }

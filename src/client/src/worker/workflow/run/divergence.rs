@@ -1,7 +1,7 @@
-//! Makes a replay repeat its history.
+//! Checks that a replay calls the stored steps again.
 //!
-//! A run is *behind* until the handler has called every required step. Meanwhile, it holds the steps without an outcome
-//! and stores nothing, so that other code can still continue the job if this code diverges.
+//! A run is *behind* until the handler has called all required steps. Until then, new steps wait and nothing is stored.
+//! If the handler ends or blocks while behind, the run has *diverged*, and a rollback finds the history unchanged.
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
@@ -17,16 +17,19 @@ use super::Run;
 use crate::Interrupt;
 
 const REMEDIES: &str = "roll back, branch on `task.changed`, or use `raftq retry` with --from or --accept-code";
+const UNDO_REMEDIES: &str =
+    "deploy code that has the undos, as by a rollback, or skip them with `raftq cancel --force`";
 
 #[derive(Default)]
 pub(super) struct Replay {
-    /// The stored steps that the handler has not called, and the required ones among them.
+    /// The stored steps that the handler has not called yet.
     pub uncalled: HashSet<Arc<str>>,
+    /// The required steps that keep the run behind.
     missing: BTreeSet<Arc<str>>,
-    /// The steps that have not started, with the definitions of new waits.
+    /// The steps that start once the run has caught up. A new wait comes with its definition.
     pub held: Vec<(Arc<str>, Option<StepSpec>)>,
     pub abandonments: Vec<StepSpec>,
-    /// The answers of [`Run::changed`].
+    /// Makes [`Run::changed`] give the same answer throughout the run.
     changes: HashMap<Arc<str>, bool>,
 }
 
@@ -44,12 +47,12 @@ impl Replay {
 }
 
 impl Run {
-    /// Returns whether no step can start or be abandoned.
+    /// Returns whether new steps and abandonments must wait, because the run is behind or only collects undos.
     pub fn is_holding(&self) -> bool {
         self.replay.is_behind() || self.undos.is_collecting
     }
 
-    /// Returns whether the handler takes the new path at this marker. Later steps wait for the marker's commit.
+    /// Answers `Task::changed`. A new answer of true is stored as the step `marker` before any later step starts.
     pub fn changed(&mut self, marker: Arc<str>) -> bool {
         if let Some(answer) = self.replay.changes.get(&marker) {
             return *answer;
@@ -69,7 +72,7 @@ impl Run {
         answer
     }
 
-    /// Releases the held steps if this call has completed the replay.
+    /// Notes that the handler has called a step. If it was the last required one, the held steps start.
     pub(super) fn note_call(&mut self, name: &str) {
         self.replay.uncalled.remove(name);
         if !self.replay.missing.remove(name) || self.is_holding() {
@@ -80,22 +83,30 @@ impl Run {
             self.outbox.hold_abandonment(step);
         }
         for (name, new_wait) in mem::take(&mut self.replay.held) {
-            // The handler may have dropped the step, and an open wait may have ended.
+            // Skip the steps that were dropped or have ended in the meantime.
             if self.waiting.remove(&name) {
                 self.start(name, new_wait);
             }
         }
     }
 
-    /// Ends the run as diverged if the handler has stopped while it was behind.
-    pub fn require_caught_up(&mut self, interrupt: Option<Interrupt>) {
-        if self.replay.is_behind() {
-            let missing = self.replay.missing.iter().cloned().collect();
-            self.diverge(missing, "the handler has not called", interrupt);
+    /// Notes that something other than a step, such as a timer, has made the handler drop a stored outcome. If an earlier
+    /// run has received that outcome, this run must not continue with another result, so it stays behind.
+    pub(super) fn note_dropped_outcome(&mut self, name: &Arc<str>, order: u64) {
+        let was_received = Some(order) < self.settings.replay.received;
+        if was_received && self.history.get(name).is_some_and(|stored| !stored.record.optional) {
+            self.replay.missing.insert(Arc::clone(name));
         }
     }
 
-    /// Ends the run without using a retry. The steps complete the sentence `problem`.
+    /// Ends the run as diverged if it is behind. Call this when the handler has ended or is blocked.
+    pub fn require_caught_up(&mut self, interrupt: Option<Interrupt>) {
+        if self.replay.is_behind() {
+            self.diverge(self.replay.missing.iter().cloned().collect(), "has not called or awaited", interrupt);
+        }
+    }
+
+    /// Ends the run as diverged, which uses no retry. The message reads "the handler PROBLEM STEPS".
     pub(super) fn diverge(&mut self, mut steps: Vec<Arc<str>>, problem: &str, interrupt: Option<Interrupt>) {
         if self.ending.is_some() {
             return;
@@ -105,7 +116,8 @@ impl Run {
         }
 
         steps.truncate(DIVERGED_STEPS_MAX);
-        let message = format!("cannot replay the workflow: {problem} '{}'; {REMEDIES}", steps.join("', '"));
+        let remedies = if self.settings.replay.undoing { UNDO_REMEDIES } else { REMEDIES };
+        let message = format!("cannot replay the workflow: the handler {problem} '{}'; {remedies}", steps.join("', '"));
         self.outbox.discard_waits();
         self.suspend(false).diverged = Some(Box::new(DivergenceView { steps, message: message.into() }));
     }

@@ -103,7 +103,7 @@ pub(in crate::worker) struct Run {
     time_limit_started_at: Option<Instant>,
     failed_steps: Vec<Arc<str>>,
     /// The original errors of the failures that this run has recorded.
-    original_errors: HashMap<Arc<str>, Failure>,
+    pub original_errors: HashMap<Arc<str>, Failure>,
     /// In a final run, later steps run normally.
     has_received_final_failure: bool,
     /// A stored failure no longer waits for work outside steps.
@@ -130,6 +130,8 @@ struct OpenStep {
     shape: StepShape,
     retries: Option<u32>,
     opened_at: Instant,
+    /// [`Receipts::delivered`] when the step was opened. While that is unchanged, no step has won a race against it.
+    opened_after: u64,
     /// When a sleep or a backoff ends.
     sleep_end: Option<Instant>,
     /// The step fails with the cause of the final run, instead of running or waiting.
@@ -265,12 +267,13 @@ impl Run {
         let stored = self.history.get(name);
         let order = stored.and_then(|stored| stored.record.order);
         let opened_at = Instant::now();
+        let opened_after = self.receipts.delivered;
         let retry_due = self.backoffs.due.get(name).copied().filter(|_| call.shape.step_type == StepType::Run);
         let sleep_end = retry_due.or_else(|| suspension::sleep_end(stored, new_wait.as_ref()));
         let is_final_failure = order.is_none() && self.settings.final_run.is_some() && !self.has_received_final_failure;
 
         let phase = match stored.zip(order) {
-            Some((stored, order)) if stored.is_abandoned() => {
+            Some((stored, order)) if stored.record.status == StepStatus::Abandoned => {
                 self.abandoned.insert(order, Arc::clone(name));
                 Phase::Abandoned(order)
             }
@@ -279,7 +282,7 @@ impl Run {
         };
         let StepCall { shape, retries, .. } = call;
         let waker = Waker::noop().clone();
-        let step = OpenStep { phase, waker, shape, retries, opened_at, sleep_end, is_final_failure };
+        let step = OpenStep { phase, waker, shape, retries, opened_at, opened_after, sleep_end, is_final_failure };
         self.open.insert(Arc::clone(name), step);
 
         if order.is_some() {
@@ -299,6 +302,9 @@ impl Run {
         let has_outcome = match step.phase {
             Phase::Decided(order, _) => {
                 self.ready.remove(&order);
+                if step.opened_after == self.receipts.delivered {
+                    self.note_dropped_outcome(name, order);
+                }
                 false
             }
             Phase::Abandoned(order) => self.abandoned.remove(&order).is_some(),
@@ -387,14 +393,6 @@ impl Run {
         self.end(failure, interrupt);
     }
 
-    pub fn keep_original_error(&mut self, name: &Arc<str>, original: Failure) {
-        self.original_errors.insert(Arc::clone(name), original);
-    }
-
-    pub fn take_original_error(&mut self, name: &str) -> Option<Failure> {
-        self.original_errors.remove(name)
-    }
-
     /// Decides the attempt's outcome. Code in flight can finish and is recorded, so that no later run repeats it.
     /// The first failure takes precedence, and a suspension is void if its waits cannot be recorded.
     pub fn end(&mut self, failure: Failure, interrupt: Option<Interrupt>) {
@@ -437,7 +435,7 @@ impl Run {
     /// Takes the next action for a handler that is idle.
     pub fn advance(&mut self, interrupt: Option<Interrupt>) -> Progress {
         self.offered = None;
-        self.receipts.note_idle_handler();
+        self.receipts.received = self.receipts.delivered;
         if self.lacks_slot() {
             return self.await_slot(interrupt);
         }
@@ -516,8 +514,6 @@ impl Run {
     }
 
     fn wake(&self, name: &str) {
-        if let Some(step) = self.open.get(name) {
-            step.waker.wake_by_ref();
-        }
+        self.open.get(name).inspect(|step| step.waker.wake_by_ref());
     }
 }

@@ -3,7 +3,7 @@
 //! A stored outcome does not prove that any code has seen it. From these receipts, the cluster decides which signals are
 //! consumed, and where the next replay ends.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use raftq_api::{LeaseItem, Receipt, StepType};
 
@@ -12,9 +12,9 @@ use super::{Phase, Run};
 #[derive(Default)]
 pub(super) struct Receipts {
     /// One more than the highest order that a step has returned.
-    delivered: u64,
+    pub delivered: u64,
     /// Catches up with `delivered` once the handler has run the code after those steps.
-    received: u64,
+    pub received: u64,
     /// The waits whose signals the handler has received, until a call that lists them has committed.
     read: Vec<Arc<str>>,
     /// How many of those the call in flight lists.
@@ -25,13 +25,8 @@ pub(super) struct Receipts {
 }
 
 impl Receipts {
-    pub fn note_idle_handler(&mut self) {
-        self.received = self.delivered;
-    }
-
     pub fn confirm_call(&mut self) {
-        self.read.drain(..self.read_in_flight);
-        self.read_in_flight = 0;
+        self.read.drain(..mem::take(&mut self.read_in_flight));
     }
 }
 

@@ -31,16 +31,14 @@ impl Run {
     pub fn record(&mut self, step: StepSpec) {
         self.set_phase(&step.name, Phase::Committing);
         self.in_flight.insert(Arc::clone(&step.name));
-        if self.ending.is_none() {
-            self.outbox.release_abandonments();
-        }
+        self.release_abandonments();
         if !self.is_aborted {
             self.outbox.push(step);
         }
     }
 
-    /// Queues the abandonments that must precede the job's success.
-    pub fn prepare_success(&mut self) {
+    /// Queues the abandonments, which must precede any later outcome and the job's success.
+    pub fn release_abandonments(&mut self) {
         if self.ending.is_none() {
             self.outbox.release_abandonments();
         }
@@ -121,7 +119,7 @@ impl Run {
                 self.outbox.request_call_before_next_step();
             }
         }
-        !self.outbox.blocks_next_step()
+        !self.outbox.blocks_next_step
     }
 
     /// Returns the record of a step that fails because this is the job's final run.

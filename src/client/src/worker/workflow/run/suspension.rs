@@ -4,9 +4,9 @@
 //! therefore wakes the steps and observes which of them are polled. For that poll, the handler gets a new waker. Whatever
 //! keeps a clone of it, apart from the steps, is other pending work: a timer, a socket, a channel or a spawned task.
 //!
-//! A channel can also connect two branches that only wait for steps, which is a correct program. Pending work therefore
-//! delays a suspension and leaves a line in the job's log, but never fails the job. In that time, the run lends its slot
-//! to other jobs, and needs one back before it delivers an outcome or starts a step.
+//! A suspension would drop that work, so the run stays in memory and lends its slot until it has a step to continue with.
+//! The work can also be a channel between two waiting branches, which is correct, so it never fails the job. If the time
+//! limit is near, or if a combinator hides what is pending, the job suspends after all, with a line in its log.
 
 use std::{
     sync::{
@@ -29,6 +29,7 @@ use crate::{
 const LINGER: Duration = Duration::from_secs(1);
 /// Spares short waits the exchange of a slot, and bounds the number of lenders for each slot.
 const LENDING_DELAY: Duration = Duration::from_millis(100);
+const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 const PENDING_WORK_WARNING: &str = "the job was suspended, which drops any I/O or timer that its handler awaits outside \
     steps; move I/O and timers into a step";
 
@@ -236,10 +237,10 @@ impl Run {
         self.probe = Probe::default();
         if self.ending.is_none() {
             self.outbox.release_waits();
-            // Without another step, the handler might be about to fail, and a retry could then use those steps.
-            if !self.in_flight.is_empty() || !self.waiting.is_empty() {
-                self.outbox.release_abandonments();
-            }
+        }
+        // Without another step, the handler might be about to fail, and a retry could then use those steps.
+        if !self.in_flight.is_empty() || !self.waiting.is_empty() {
+            self.release_abandonments();
         }
         Progress::Sleep
     }
@@ -271,8 +272,7 @@ impl Run {
         } else if self.replay.is_behind() {
             self.require_caught_up(interrupt);
         } else if self.is_stuck() {
-            let steps = self.abandoned.values().cloned().collect();
-            self.diverge(steps, "the handler still awaits the abandoned step", interrupt);
+            self.diverge(self.abandoned.values().cloned().collect(), "still awaits the abandoned step", interrupt);
         } else {
             self.idleness.warning = has_other_work.then_some(PENDING_WORK_WARNING);
             self.suspend(false);
@@ -287,6 +287,7 @@ impl Run {
         let due = match self.abandoned.values().next().and_then(|name| self.history.get(name)) {
             // The winner of a race can take as long as it did in the earlier run.
             Some(loser) if delay == self.settings.pending_work_timeout => since + delay + loser.duration(),
+            _ if delay == UNLIMITED => since + time_left.map_or(delay, |left| delay.min(left / 10 * 9)),
             _ => since + time_left.map_or(delay, |left| delay.min(left / 2)),
         };
         self.wake_at = Some(due).filter(|due| Instant::now() < *due);
@@ -305,7 +306,9 @@ impl Run {
     }
 
     fn suspension_delay(&self, has_other_work: bool) -> Duration {
-        if has_other_work {
+        if has_other_work && !self.probe.saw_combinator && !self.is_holding() && self.abandoned.is_empty() {
+            UNLIMITED
+        } else if has_other_work {
             self.settings.pending_work_timeout
         } else if self.is_holding() || self.is_stuck() || self.idleness.is_contended || self.has_only_long_sleeps() {
             Duration::ZERO

@@ -43,39 +43,48 @@ impl Run {
     }
 
     /// Ends the replay of an undo run. Returns the steps to undo, in order, with their results.
-    pub fn begin_undos(&mut self, interrupt: Option<Interrupt>) -> Vec<(Arc<str>, Option<StepOutput>)> {
+    pub fn begin_undos(&mut self) -> Vec<(Arc<str>, Option<StepOutput>)> {
         // Misuse counts as the handler's end, so that a workflow with a bug can be canceled.
         self.ending.take_if(|ending| ending.call.as_ref().is_some_and(|call| call.diverged.is_none()));
         self.is_aborted = false;
         self.undos.is_collecting = false;
         self.replay = super::Replay::default();
 
-        let is_missing = |name: &&Arc<str>| match self.stored_undo(name) {
-            Some(UndoStatus::Pending) => !self.undos.declared.contains(*name),
-            Some(UndoStatus::Unknown) => !self.used_names.contains(*name),
-            _ => false,
-        };
-        let missing: Vec<_> = self.history.records().map(|record| &record.name).filter(is_missing).cloned().collect();
+        // The undos run in order, so a missing one blocks those of all earlier steps.
+        let missing = self.missing_undos();
+        let position = |name: &Arc<str>| self.history.get(name).map_or(u32::MAX, |stored| stored.record.position);
+        let blocker = missing.iter().map(position).max();
+        let is_due = |name: &&Arc<str>| self.has_started(name) && self.stored_undo(name) != Some(UndoStatus::Done);
+        let due = self.undos.declared.iter().filter(is_due).filter(|name| Some(position(name)) > blocker);
+        let mut due: Vec<_> =
+            due.map(|name| (Arc::clone(name), self.history.get(name).and_then(|it| it.outcome().ok()))).collect();
+        due.sort_by_key(|(name, _)| Reverse(position(name)));
+
         if self.is_stopping {
             self.suspend(true);
-        } else if !missing.is_empty() {
-            self.diverge(missing, "the handler has not declared the undo of", interrupt);
-        } else if !self.undos.unsent.is_empty() && !self.has_ended() {
+        } else if !due.is_empty() && !self.undos.unsent.is_empty() && !self.has_ended() {
             self.outbox.request_call_before_next_step();
         }
-
-        let is_due = |name: &&Arc<str>| self.has_started(name) && self.stored_undo(name) != Some(UndoStatus::Done);
-        let mut due: Vec<_> = self.undos.declared.iter().filter(is_due).collect();
-        due.sort_by_key(|name| Reverse(self.history.get(name).map_or(u32::MAX, |stored| stored.record.position)));
-        let result = |name| self.history.get(name).and_then(|stored| stored.outcome().ok());
-        due.into_iter().map(|name| (Arc::clone(name), result(name))).collect()
+        due
     }
 
-    /// Ends an undo run. The cluster then cancels or fails the job.
-    pub fn finish_undos(&mut self) -> Failure {
+    /// Ends an undo run. Unless an undo is missing, the cluster then cancels or fails the job.
+    pub fn finish_undos(&mut self, interrupt: Option<Interrupt>) -> Failure {
+        let missing = self.missing_undos();
+        if !missing.is_empty() {
+            self.diverge(missing, "has not declared the undo of", interrupt);
+        }
         let call = LeaseItem { outcome: Some(LeaseItem::SUCCESS.into()), ..lease::call("finish") };
-        self.ending = Some(ForcedOutcome { failure: Failure::suspension(), call: Some(call) });
+        self.ending.get_or_insert(ForcedOutcome { failure: Failure::suspension(), call: Some(call) });
         Failure::suspension()
+    }
+
+    fn missing_undos(&self) -> Vec<Arc<str>> {
+        let missing = self.history.records().filter(|record| match record.undo {
+            Some(UndoStatus::Pending) => !self.undos.declared.contains(&record.name),
+            undo => undo == Some(UndoStatus::Unknown) && !self.used_names.contains(&record.name),
+        });
+        missing.map(|record| Arc::clone(&record.name)).collect()
     }
 
     fn has_started(&self, name: &Arc<str>) -> bool {
