@@ -318,6 +318,98 @@ def test_replay_waits_for_the_timeout_that_led_to_a_step(flows: Flows) -> None:
     assert flows.effects == ["warn"]
 
 
+@pytest.mark.parametrize("style", ["wait", "sleep", "shield"])
+def test_step_that_a_timer_has_overtaken_without_a_trace_fails_job(flows: Flows, style: str) -> None:
+    async def order() -> None:
+        is_late = asyncio.Event()
+        work = asyncio.ensure_future(current_task().aio.step("work", is_late.wait))
+        if style == "wait":
+            await asyncio.wait([work], timeout=0.01)
+        elif style == "sleep":
+            await asyncio.wait([work, asyncio.ensure_future(asyncio.sleep(0.01))], return_when=asyncio.FIRST_COMPLETED)
+        else:
+            with contextlib.suppress(asyncio.TimeoutError):
+                await asyncio.wait_for(asyncio.shield(work), 0.01)
+        is_late.set()
+        await work
+
+    assert "'work': a timer has expired first" in failure(flows.start(order)).error
+
+
+def test_timeout_that_expires_only_in_a_replay_diverges(flows: Flows) -> None:
+    async def order() -> Any:
+        task = current_task()
+        quote = asyncio.ensure_future(task.aio.step("quote", int, "7"))
+        if task.is_replaying:
+            asyncio.get_running_loop().call_later(0, quote.cancel)
+            await asyncio.sleep(0)
+        (price,) = await asyncio.gather(quote, return_exceptions=True)
+        await task.aio.wait_for("go")
+        return price == 7
+
+    job = suspended_at(flows.start(order).job, "go").send_signal("go")
+    eventually(lambda: job.refresh().status == "success" or divergence_of(job))
+    assert "a timer has expired" in divergence_of(job)["message"]
+
+
+def test_undo_that_reads_an_item_that_has_changed_fails(flows: Flows) -> None:
+    def order() -> None:
+        task = current_task()
+        ids = ["earlier"]
+        state = {"id": "order", "status": "new"}
+        ids.append(task.step("book", str, "booking", undo=lambda _: flows.effect(ids[-1])))
+        task.step("charge", int, undo=lambda: flows.effect(state["id"]))
+        state["status"] = "paid"
+        task.step("ship", sold_out)
+
+    assert "the item -1 in the variable 'ids'" in failure(flows.start(order)).error
+    assert flows.effects == ["order"]
+
+
+def test_undo_waits_for_the_cleanup_of_its_interrupted_coroutine(flows: Flows) -> None:
+    is_undone = threading.Event()
+
+    async def book() -> None:
+        try:
+            is_started.set()
+            await asyncio.sleep(DAY_S)
+        finally:
+            await asyncio.to_thread(is_undone.wait, 0.5)
+            flows.effect("book")
+
+    def unbook() -> None:
+        flows.effect("unbook")
+        is_undone.set()
+
+    async def order() -> None:
+        task = current_task()
+        branches = {"book": task.branch.step("book", book, undo=unbook), "ship": task.branch.step("ship", ship)}
+        await task.aio.race(branches)
+
+    def ship() -> None:
+        is_started.wait(60)
+        sold_out()
+
+    is_started = threading.Event()
+    failure(flows.start(order))
+    assert flows.effects == ["book", "unbook"]
+
+
+def test_undos_run_up_to_the_first_missing_one(flows: Flows) -> None:
+    deployed = threading.Event()
+
+    def order() -> None:
+        for name in ("reserve", "charge", "pack"):
+            current_task().step(name, str, name, undo=None if name == "charge" and deployed.is_set() else flows.effect)
+        current_task().wait_for("go")
+
+    job = suspended_at(flows.start(order).job, "go")
+    deployed.set()
+    job.cancel()
+    eventually(lambda: divergence_of(job))
+    assert (divergence_of(job)["steps"], flows.effects) == (["charge"], ["pack"])
+
+
 def test_undo_sees_the_values_that_its_step_saw(flows: Flows) -> None:
     undone: list[str] = []
 

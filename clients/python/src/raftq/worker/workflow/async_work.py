@@ -9,10 +9,10 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from contextlib import suppress
 from functools import cache, partial
-from types import CodeType
+from types import CodeType, FrameType
 from typing import Any
 from weakref import WeakSet
 
@@ -41,9 +41,16 @@ class StepTurn(asyncio.Future[Any]):
 class ObservedCoroutine(Coroutine[Any, Any, Any], Generator[Any, Any, Any]):
     """Wraps a coroutine, and remembers the future that the coroutine last passed to its task."""
 
-    def __init__(self, coroutine: Any) -> None:
+    def __init__(self, coroutine: Any, creator: ObservedCoroutine | None = None) -> None:
         self._coroutine = coroutine
+        self.creator = creator
         self.awaited: asyncio.Future[Any] | None = None
+        #: The future of its latest `asyncio.sleep`.
+        self.sleep: asyncio.Future[Any] | None = None
+        #: How many outcomes of steps it has received.
+        self.outcomes = 0
+        #: The coroutine that a timer has released from waiting for this one, and its `outcomes` at that time.
+        self.overtaken_by: tuple[ObservedCoroutine, int] | None = None
 
     def send(self, value: Any) -> Any:
         self.awaited = self._coroutine.send(value)
@@ -83,6 +90,38 @@ class AsyncWork:
         #: The futures of calls in other threads.
         self.requests: WeakSet[asyncio.Future[Any]] = WeakSet()
         self.timers: WeakSet[asyncio.TimerHandle] = WeakSet()
+        self.has_expired_timer = False
+
+    @property
+    def current(self) -> ObservedCoroutine | None:
+        return self._tasks.get(asyncio.current_task(self._loop))
+
+    def add_future(self, future: asyncio.Future[Any], creator: FrameType) -> None:
+        """Watches the futures on which `asyncio.wait` and `asyncio.shield` wait, because leaving those cancels no step."""
+        self.futures.add(future)
+        name = creator.f_code.co_name if creator.f_globals is vars(asyncio.tasks) else None
+        if (waiter := self.current) is None:
+            return
+        if name == "sleep":
+            waiter.sleep = future
+        elif name in ("_wait", "shield"):
+            awaited = list(creator.f_locals.get("fs") or [creator.f_locals.get("inner")])
+            future.add_done_callback(lambda _: self._on_wait_ended(waiter, awaited))
+
+    def _on_wait_ended(self, waiter: ObservedCoroutine, awaited: list[Any]) -> None:
+        if self.has_expired_timer and all(_has_only_slept(future) for future in awaited if future and future.done()):
+            for coroutine in filter(None, map(self._tasks.get, _gathered(awaited))):
+                coroutine.overtaken_by = (waiter, waiter.outcomes)
+
+    def count_outcome(self) -> bool:
+        """Returns whether a timer has overtaken the caller's step, and has led to no other step that would tell a replay so."""
+        coroutine = self.current
+        if coroutine is not None:
+            coroutine.outcomes += 1
+        while coroutine is not None and coroutine.overtaken_by is None:
+            coroutine = coroutine.creator
+        overtaken_by = coroutine.overtaken_by if coroutine else None
+        return overtaken_by is not None and overtaken_by[0].outcomes == overtaken_by[1]
 
     def observe_handler(self, handler: object) -> ObservedCoroutine:
         """Returns what the current task must await instead of the handler's coroutine."""
@@ -96,8 +135,7 @@ class AsyncWork:
 
     def park(self, turn: StepTurn) -> None:
         """Notes a wait for a step. A `with task` block has no coroutine of its own that would report it."""
-        coroutine = self._tasks.get(asyncio.current_task())
-        if coroutine is not None:
+        if (coroutine := self.current) is not None:
             coroutine.awaited = turn
 
     @property
@@ -177,6 +215,18 @@ class AsyncWork:
         return not JOINS.isdisjoint(functions)
 
 
+def _has_only_slept(future: asyncio.Future[Any]) -> bool:
+    """Returns whether a task has ended with an `asyncio.sleep` outside steps."""
+    coroutine: object = future.get_coro() if isinstance(future, asyncio.Task) else None
+    return isinstance(coroutine, ObservedCoroutine) and coroutine.sleep is not None and coroutine.awaited is coroutine.sleep
+
+
+def _gathered(futures: Iterable[Any]) -> Iterator[Any]:
+    for future in futures:
+        yield future
+        yield from _gathered(getattr(future, "_children", ()))
+
+
 @cache
 def _gather_type() -> type:
     """Returns the type of the future that `gather` returns, for which asyncio has no public name."""
@@ -212,7 +262,7 @@ def _create_task(create: Callable[..., asyncio.Task[Any]], coro: Any, **options:
     work = _current_work()
     if work is None or not asyncio.iscoroutine(coro):
         return create(coro, **options)
-    observed = ObservedCoroutine(coro)
+    observed = ObservedCoroutine(coro, work.current)
     task = create(observed, **options)
     work.add_task(task, observed)
     return task
@@ -221,7 +271,7 @@ def _create_task(create: Callable[..., asyncio.Task[Any]], coro: Any, **options:
 def _create_future(create: Callable[[], asyncio.Future[Any]]) -> asyncio.Future[Any]:
     future = create()
     if work := _current_work():
-        work.futures.add(future)
+        work.add_future(future, sys._getframe(1))  # noqa: SLF001  This function is documented.
     return future
 
 
@@ -232,9 +282,16 @@ def _create_request(create: Callable[..., asyncio.Future[Any]], *args: Any, **op
     return request
 
 
-def _create_timer(create: Callable[..., asyncio.TimerHandle], *args: Any, **options: Any) -> asyncio.TimerHandle:
-    timer = create(*args, **options)
+def _create_timer(create: Callable[..., asyncio.TimerHandle], time: float, callback: Any, *args: Any, **options: Any) -> Any:
+    if (work := _current_work()) is None:
+        return create(time, callback, *args, **options)
+
+    def expire() -> None:
+        work.has_expired_timer = True
+        callback(*args)
+
+    timer = create(time, expire, **options)
     # For a delay of zero, some loops return a plain handle.
-    if (work := _current_work()) and hasattr(timer, "when"):
+    if hasattr(timer, "when"):
         work.timers.add(timer)
     return timer

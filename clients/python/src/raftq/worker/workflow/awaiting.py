@@ -20,6 +20,7 @@ from typing import Any
 from ..._transport.clock import now
 from .async_work import StepTurn
 from .call import Call
+from .divergence import Diverged
 from .methods import Suspended
 from .pending_work import current_step
 from .rules import Enter
@@ -31,6 +32,7 @@ from .suspender import POLL_INTERVAL_S
 # Each level of `gather`, `wait` or `TaskGroup` between a step and the code that awaits it takes up to three iterations.
 SETTLE_ITERATIONS = 32
 SHORT_POLL_S = 0.005
+USE_RACE = "use `task.aio.race` with a sleep, or the step's own timeout"
 
 
 async def settle() -> None:
@@ -92,8 +94,13 @@ class CallScheduler:
                 self._unstarted[call] = None
                 while await self._park(call):
                     await self._execute(call)
+                if self._work is not None and self._work.count_outcome():
+                    self._stop_for_timer(call)
                 return run.deliver(call)
             except asyncio.CancelledError:
+                was_received = not call.is_abandoned and call.order < run.replay.get("received", 0)
+                if was_received and self._work is not None and self._work.has_expired_timer:
+                    self._stop_for_timer(call)
                 if not self._has_canceled:  # The handler has canceled the call, perhaps just before its own end.
                     for step in call.steps:
                         run.unreceived.pop(step.name, None)
@@ -108,6 +115,18 @@ class CallScheduler:
         if not self._has_canceled:
             await self._park(None)
         raise asyncio.CancelledError
+
+    def _stop_for_timer(self, call: Call) -> None:
+        """Ends a run in which a timer has won against a step that wins in other runs."""
+        run = self._run
+        name = call.winner.name
+        if run.is_over or run.must_stop or run.is_undoing or run.continuation is not None or self in self.parked:
+            return
+        if call.order <= run.position.last_order:
+            run.end(Diverged([name], f"a timer has expired before the replay could deliver the step {name!r}", USE_RACE))
+        else:
+            cause = "a timer has expired first, but a replay would find the step done in time"
+            run.fail(f"cannot deliver the outcome of step {name!r}: {cause}; cancel a late step, or {USE_RACE}")
 
     async def finish_branches(self) -> None:
         """Keeps the run going for the other branches of a handler that has returned or continued."""

@@ -10,9 +10,13 @@ from functools import lru_cache, partial
 from types import CellType, CodeType, FunctionType
 from typing import Any
 
+from ..outcomes import Fail
+from .rejection import INVALID_STEP
+
 UNBOUND = object()
 #: How far to follow functions that capture other functions, which can form a cycle.
 FUNCTION_DEPTH = 3
+USE_RESULT = "give the undo a parameter `result` for the step's result, and pass other values as arguments"
 
 
 class Captures:
@@ -39,14 +43,15 @@ class Captures:
                 return name
         return None
 
-    def remember(self, value: Any, depth: int = FUNCTION_DEPTH) -> Callable[[], Any]:
+    def remember(self, value: Any, depth: int = FUNCTION_DEPTH, variable: str | None = None) -> Callable[[], Any]:
         """Returns a function that returns `value` as it is now. That is the same object, unless it has changed since."""
         if type(value) is partial:
             function, args = self.remember(value.func, depth), [self.remember(arg, 0) for arg in value.args]
             keywords = {name: self.remember(arg, 0) for name, arg in value.keywords.items()}
             return lambda: partial(function(), *(arg() for arg in args), **{name: arg() for name, arg in keywords.items()})
         if type(value) is FunctionType and depth:
-            return partial(_rebind, value, [self.remember(_contents(cell), depth - 1) for cell in value.__closure__ or ()])
+            cells = zip(value.__code__.co_freevars, value.__closure__ or ())
+            return partial(_rebind, value, [self.remember(_contents(cell), depth - 1, name) for name, cell in cells])
 
         copy = self._copies.get(id(value), UNBOUND)
         if type(value) not in (dict, list, tuple, set):
@@ -56,7 +61,44 @@ class Captures:
                 copy = self._copies[id(value)] = _copy(value)
             except RuntimeError:  # The data has a cycle, or belongs to another thread.
                 copy = value
-        return lambda: value if _is_equal(copy, value) else copy
+        return lambda: value if _is_equal(copy, value) else copy if variable is None else _guard(copy, value, variable)
+
+
+class _Guard:
+    """The earlier contents of a captured list or dict. An item that has changed, such as `ids[-1]`, could mean either value."""
+
+    latest: Any
+    variable: str
+
+    def __getitem__(self, key: Any) -> Any:
+        earlier = super().__getitem__(key)  # type: ignore[misc]
+        with suppress(LookupError):
+            if _is_equal(earlier, self.latest[key]):
+                return earlier
+            if isinstance(self, dict) and type(earlier) is list:
+                return _guard(earlier, self.latest[key], self.variable)
+        cause = f"it reads the item {key!r} in the variable {self.variable!r}, which has changed since its step was called"
+        raise Fail(INVALID_STEP, f"cannot run the undo: {cause}; {USE_RESULT}", retryable=False)
+
+
+class _GuardedList(_Guard, list[Any]):
+    def pop(self, index: Any = -1) -> Any:
+        item = self[index]
+        del self[index]
+        return item
+
+
+class _GuardedDict(_Guard, dict[Any, Any]):
+    def get(self, key: Any, default: Any = None) -> Any:
+        return self[key] if key in self else default
+
+
+def _guard(earlier: Any, latest: Any, variable: str) -> Any:
+    if type(earlier) not in (list, dict):
+        return earlier
+    guard: _Guard = _GuardedList(earlier) if type(earlier) is list else _GuardedDict(earlier)
+    guard.latest, guard.variable = latest, variable
+    return guard
 
 
 @lru_cache(maxsize=1024)

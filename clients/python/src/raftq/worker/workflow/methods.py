@@ -243,12 +243,12 @@ class WorkflowMethods(_BlockingSteps):
         return self._run.origin_step is None if self._run.is_undoing else self._run.position.is_replaying
 
     def join_steps(self, seconds: float) -> bool:
-        """Waits for the threads of steps that have timed out or were abandoned. Returns whether all of them have exited."""
+        """Waits for the threads of steps that have timed out or were abandoned. Returns whether all such code has ended."""
         threads = {} if self._workflow is None else self._workflow.threads
         deadline = now() + seconds
         for thread in threads:
             thread.join(max(deadline - now(), 0))
-        return not any(thread.is_alive() for thread in threads)
+        return not (any(thread.is_alive() for thread in threads) or (self._workflow and self._workflow.has_undoable_code))
 
     def open_scope(self) -> None:
         """Marks the start of the handler. The asyncio tasks and timers that start from here on belong to it."""

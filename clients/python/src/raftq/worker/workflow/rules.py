@@ -28,7 +28,7 @@ from ...spec import serialize_spec
 from ..signals import Stopped
 from ..task import Fail, Interrupted, Task, _ms
 from ..updates import excess_of
-from .captures import Captures
+from .captures import USE_RESULT, Captures
 from .child_job import ChildJob
 from .divergence import Diverged, difference
 from .history import History, ReplayPosition, is_undo
@@ -88,8 +88,10 @@ class RunRules(ABC):
         self.active_at = now()
         #: The threads that have run the code of steps.
         self.threads: dict[threading.Thread, Step] = {}
-        #: Guards all state of the run.
+        #: The steps with an undo that this run has started.
+        self.undoable: list[Step] = []
 
+        #: Guards all state of the run.
         self.changed = threading.Condition()
         #: Whether the run was suspended although its handler may have had other work pending.
         self.has_dropped_work = False
@@ -224,6 +226,12 @@ class RunRules(ABC):
         return stop.voids_return or stop.noticed is not None or stop.cause in stop.watched & {"canceled"}
 
     @property
+    def has_undoable_code(self) -> bool:
+        """Whether the code of a step with an undo is running, even if the step has been told to stop."""
+        threads = (thread for thread, step in self.threads.items() if step.undo)
+        return any(step.is_running for step in self.undoable) or any(thread.is_alive() for thread in threads)
+
+    @property
     def is_behind(self) -> bool:
         return bool(self.position.missing)
 
@@ -243,6 +251,7 @@ class RunRules(ABC):
     def inside(self, step: Step) -> Iterator[None]:
         """Surrounds the code of a step."""
         step.is_running = True
+        self.undoable += [step] if step.undo else []
         before = current_step.set((self, step))
         try:
             yield
@@ -394,8 +403,7 @@ class RunRules(ABC):
             self.reject(step.name, f"its undo must be a function that takes the step's arguments: {error}")
 
         if name := self._captures.find_stale(undo):
-            hint = "give the undo a parameter `result` for the step's result, and pass other values as arguments"
-            self.reject(step.name, f"its undo uses the variable {name!r}, which still has an earlier value; {hint}")
+            self.reject(step.name, f"its undo uses the variable {name!r}, which still has an earlier value; {USE_RESULT}")
 
         function = partial(undo, *args, **kwargs)
         step.undo = self._captures.remember(function) if self.is_undoing else lambda: function

@@ -236,9 +236,7 @@ class RunState(RunRules):
                 failure = Fail(INVALID_STEP, f"cannot end the workflow: {cause}", retryable=False)
                 self._replace_ending(Interrupted() if self.must_stop else failure)
             with self.changed:
-                while (self.executing or self._could_outlast_undo) and not (
-                    self.must_stop or self.enclosing_step or is_in_event_loop()
-                ):
+                while self.executing and not (self.must_stop or self.enclosing_step or is_in_event_loop()):
                     self.changed.wait(POLL_INTERVAL_S)
 
     @property
@@ -249,9 +247,12 @@ class RunState(RunRules):
 
     @property
     def _could_outlast_undo(self) -> bool:
-        """Whether a failure must wait for the thread of a step that has timed out. A job's own process is replaced instead."""
-        is_running = any(step.undo and thread.is_alive() for thread, step in self.threads.items())
-        return is_running and self.has_step_failed and not has_own_process() and now() < self.last_moment
+        """Whether the run must wait for interrupted code, because undos follow. A job's own process is replaced instead."""
+        task = self.task
+        precedes_undos = self.has_step_failed or task.is_canceled or task.stop.is_recalled
+        has_time = now() < (self.last_moment if task.stop.cause is None else task.stop.grace_ends) and not task.is_lost
+        can_wait = has_time and not (has_own_process() or self.enclosing_step or is_in_event_loop())
+        return precedes_undos and can_wait and self.has_undoable_code
 
     def undo(self, stop: BaseException | None, wait: undo.Await | None) -> BaseException:
         """Returns the outcome of an undo run. `stop` is what has ended its replay."""
@@ -259,7 +260,7 @@ class RunState(RunRules):
 
         if self.must_stop:
             return Interrupted()
-        return undo.find_missing(self, stop) or undo.run_all(self, wait or Pipeline().wait_for)
+        return undo.run_all(self, stop, wait or Pipeline().wait_for)
 
     def hand_back(self) -> None:
         """Ends the run at a step boundary, and returns the job to its queue."""
@@ -389,6 +390,9 @@ class RunState(RunRules):
                 self.end_replay()
             if is_success:
                 self.outbox.flush_abandonments()
+
+            while not is_success and self._could_outlast_undo:
+                self.changed.wait(POLL_INTERVAL_S)
 
             give_up_at = math.inf
             while self.outbox.is_busy and now() < give_up_at:

@@ -23,8 +23,7 @@ Await = Callable[[Awaitable[Any]], Any]
 
 def find_missing(run: RunState, stop: BaseException | None) -> Diverged | None:
     """Names the steps whose undos the handler has not supplied. `stop` is what has ended its replay."""
-    known = {"pending": run.undos, "unknown": run.names}
-    missing = [name for name, step in run.history.steps.items() if step.undo in known and name not in known[step.undo]]
+    missing = _missing(run)
     if not missing:
         return None
     cause = f"the handler has supplied no undo for the steps {list_steps(missing)}"
@@ -32,11 +31,24 @@ def find_missing(run: RunState, stop: BaseException | None) -> Diverged | None:
     return Diverged(missing, cause + detail, "deploy code that calls them with `undo`, or use `raftq cancel --force`")
 
 
-def run_all(run: RunState, wait: Await) -> BaseException:
+def _missing(run: RunState) -> list[str]:
+    """Returns the newest step first."""
+    known = {"pending": run.undos, "unknown": run.names}
+    missing = [name for name, step in run.history.steps.items() if step.undo in known and name not in known[step.undo]]
+    return sorted(missing, key=lambda name: -_position(run, name))
+
+
+def _position(run: RunState, name: str) -> float:
+    return run.history.steps[name].position if name in run.history.steps else math.inf
+
+
+def run_all(run: RunState, stop: BaseException | None, wait: Await) -> BaseException:
     """Returns the outcome of the run. The outbox has stopped with the replay, so this function sends its own calls."""
     stored = run.history.steps
     due = [step for name, step in run.undos.items() if name not in stored or stored[name].undo != "done"]
-    due.sort(key=lambda step: stored[step.name].position if step.name in stored else math.inf)
+    # The order matters, so a missing undo holds back those of all earlier steps.
+    gap = max((_position(run, name) for name in _missing(run)), default=-math.inf)
+    due = sorted((step for step in due if _position(run, step.name) > gap), key=lambda step: _position(run, step.name))
     # One undo can change what another has captured, which must not count as a change by the handler.
     functions = {step: step.undo() for step in due if step.undo}
     fields = {"since": run.history.version, "reached": len(stored), "receipt": run.receipt.fields()}
@@ -59,7 +71,7 @@ def run_all(run: RunState, wait: Await) -> BaseException:
             record([_execute(run, step, functions[step], wait)], [])
     except Exception as error:  # noqa: BLE001  Any error fails the attempt.
         return Interrupted() if run.must_stop else error
-    return Undone()
+    return find_missing(run, stop) or Undone()
 
 
 def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Await) -> Step:
