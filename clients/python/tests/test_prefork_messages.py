@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 from typing import Any
 
 import pytest
 
+from raftq._wire import grants
 from raftq.functions.prefork import messages
 
 RELEASED_FORMS = [
@@ -44,6 +46,20 @@ RELEASED_FORMS = [
 def test_message_has_its_released_form(message: messages.Message, array: list[Any]) -> None:
     assert list(messages.encode(message)) == array
     assert repr(messages.decode(array)) == repr(message)
+
+
+@pytest.mark.parametrize("attempts", [1, 2])
+def test_large_job_is_passed_on_with_the_changes_of_the_worker(attempts: int) -> None:
+    large = {"job": {"id": 1}, "op": {"attempts": 1, "args": ['\u00e9"jobs":[{'] * grants.LARGE_BYTES}, "started": False}
+    response = {"results": [{"jobs": [1]}], "jobs": [{"ok": False}, large], "waited_ms": 5}
+    assert grants.decode(json.dumps(response).encode()) == response
+
+    decoded = grants.decode(json.dumps(response, separators=(",", ":"), ensure_ascii=False).encode())
+    assert decoded == response
+    claimed = decoded["jobs"][1]
+    claimed.update(started=True, gpus=["0"])
+    claimed["op"]["attempts"] = attempts
+    assert json.loads(claimed.encoded()) == claimed
 
 
 def test_decode_with_later_tag_gives_unknown_message() -> None:

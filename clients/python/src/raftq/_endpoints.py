@@ -9,6 +9,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from ._codec.plain import json_copy
+from ._wire.grants import decode as decode_grants
 from ._running_job import check_submission, parent_header
 from ._wire.request import Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
@@ -428,7 +429,8 @@ def _granted(response: Any) -> Grants:
 
 def claim(request: Mapping[str, Any]) -> Request[Grants]:
     """Claims jobs, each with a lease."""
-    return write("POST", "/v1/claim", request, _granted, request.get("wait_ms", 0) / 1000)
+    wait = request.get("wait_ms", 0) / 1000
+    return Request("POST", "/v1/claim", to_json(request), _granted, wait=wait, decode=decode_grants)
 
 
 def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], Grants]]:
@@ -436,7 +438,7 @@ def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
     # Any child jobs must be accepted even while submissions are closed, because their parent's work is already done.
     headers = "raftq-keep-jobs: true\r\n"
-    return Request("POST", "/v1/leases", body, _lease_results, headers=headers)
+    return Request("POST", "/v1/leases", body, _lease_results, headers=headers, decode=decode_grants)
 
 
 def _lease_results(response: Fields) -> tuple[list[Fields], Grants]:

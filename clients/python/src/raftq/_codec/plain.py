@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from itertools import chain
 from math import isfinite
 from typing import Any
 
@@ -11,6 +12,8 @@ from .._wire.request import encoder
 
 #: The types whose values are always valid JSON, and immutable.
 LEAVES: frozenset[type] = frozenset({str, int, bool, type(None)})
+# From this length, checking a list as a whole is faster than checking each row.
+TABLE_ROWS_MIN = 8
 
 
 class NotExactJson(Exception):
@@ -54,10 +57,23 @@ def _exact_copy(value: Any) -> Any:
                 copy[key] = _exact_copy(item)
         return copy
     if kind is list:
+        if len(value) >= TABLE_ROWS_MIN and _is_table(value):
+            return list(map(dict.copy, value))
         return [item if type(item) in LEAVES else _exact_copy(item) for item in value]
     if kind in LEAVES or (kind is float and isfinite(value)):
         return value
     raise NotExactJson
+
+
+def _is_table(rows: list[Any]) -> bool:
+    """Returns whether all rows are dictionaries of valid JSON without containers. No Python code runs per row."""
+    if type(rows[0]) is not dict or set(map(type, rows)) != {dict}:
+        return False
+    cells = list(chain.from_iterable(map(dict.values, rows)))
+    kinds = set(map(type, cells)) - LEAVES
+    if kinds and (kinds != {float} or not all(map(isfinite, filter(float.__instancecheck__, cells)))):
+        return False
+    return set(map(type, chain.from_iterable(rows))) <= {str}
 
 
 def _check_keys(value: Any) -> None:

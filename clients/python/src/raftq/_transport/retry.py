@@ -268,7 +268,7 @@ class RetryState(Generic[T]):
         if self._call.is_raw and response.headers.get("content-type", "").startswith("text/html"):
             raise ForeignResponse(f"{self.node} returned a web page; check the server address", response.status)
         try:
-            value: T = self._call.read(response if self._call.is_raw else json.loads(response.body))
+            value: T = self._call.read(response if self._call.is_raw else self._call.decode(response.body))
         except (ValueError, LookupError, TypeError) as error:
             raise ForeignResponse(f"cannot decode the response from {self.node}: {error!r}", response.status) from error
         return value

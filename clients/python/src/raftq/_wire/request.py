@@ -50,6 +50,8 @@ class _Request(NamedTuple):
     key: str | None = None
     #: Whether an earlier call with the same key may have been applied.
     is_uncertain: bool = False
+    #: Decodes the response body for `read`.
+    decode: Callable[[bytes], Any] = json.loads
 
 
 class Request(_Request, Generic[T]):

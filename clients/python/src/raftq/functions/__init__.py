@@ -550,7 +550,8 @@ class FunctionRegistry:
         context_token = _running.set(task)
         try:
             self.pipeline.run(functools.partial(_invoke, function, call), task, watch)
-            return _stored_result(function, call, task)
+            task.json_result = _stored_result(function, call, task)
+            return task.json_result
         finally:
             _running.reset(context_token)
 

@@ -89,6 +89,7 @@ class Task(TaskUpdates):
         "is_removed",
         "is_revoked",
         "is_taken",
+        "json_result",
         "lease",
         "left",
         "reporting",
@@ -107,9 +108,11 @@ class Task(TaskUpdates):
         self.id: int = claimed["job"]["id"]
         #: The lease number, which increases with each claim and can serve as a fencing token.
         self.lease: int = claimed["lease"]
-        #: The JSON value to store on success.
 
+        #: The JSON value to store on success.
         self.result: Any = None
+        #: A result that is already a copy in JSON's own types.
+        self.json_result: Any = None
         #: Whether the outcome has been passed to the lease holder.
         self.ended = False
         #: Whether the lease has run out locally or a renewal was rejected, so that the work must stop.
@@ -262,6 +265,9 @@ class Task(TaskUpdates):
 
     def succeed(self, result: Any = None, jobs: Iterable[Spec] = (), *, remove: bool = False) -> None:
         """Completes the task successfully, and submits `jobs` in the same step. `remove` deletes the job."""
+        self._succeed_with(result, jobs, remove=remove)
+
+    def _succeed_with(self, result: Any, jobs: Iterable[Spec], *, remove: bool, is_json: bool = False) -> None:
         if self.stop.noticed == "lost":
             return self.interrupt()  # The code was told that its outcome is discarded, so its work may be incomplete.
 
@@ -270,7 +276,7 @@ class Task(TaskUpdates):
         if result is None and not specs and not remove and not self._is_workflow:
             return self._send(SUCCESS)
 
-        fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": json_copy(result)}
+        fields: dict[str, Any] = {"do": "finish", "outcome": "success", "result": result if is_json else json_copy(result)}
         if specs:
             fields["jobs"] = specs
         if remove:
@@ -407,7 +413,7 @@ class Task(TaskUpdates):
 
     def _succeed(self) -> None:
         try:
-            self.succeed(self.result, remove=self.is_removed)
+            self._succeed_with(self.result, (), remove=self.is_removed, is_json=self.result is self.json_result)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
             self.succeed(discard_result(self, cause), remove=self.is_removed)
 

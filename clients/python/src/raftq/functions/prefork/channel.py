@@ -8,8 +8,9 @@ import socket
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from ..._wire.grants import LargeGrant
 from ..._wire.request import to_json
-from .messages import Message, decode, encode
+from .messages import TAGS, Message, RunTask, decode, encode
 
 CHUNK_SIZE = 1 << 16
 #: Names the descriptor of a second channel, on which a child receives the results of its `record` calls. Any thread can wait for
@@ -37,7 +38,10 @@ class Channel:
 
     def send(self, message: Message) -> None:
         """Sends a message. Raises `OSError` if the peer has exited."""
-        self._socket.sendall(to_json(encode(message)) + b"\n")
+        if isinstance(message, RunTask) and isinstance(message.claimed, LargeGrant):
+            self._socket.sendall(b"[%b,%b]\n" % (to_json(TAGS[RunTask]), message.claimed.encoded().replace(b"\n", b" ")))
+        else:
+            self._socket.sendall(to_json(encode(message)) + b"\n")
 
     def receive(self, timeout: float | None = None) -> Message | None:
         """Returns the next message, or `None` after `timeout` seconds. Raises `EOFError` if the peer has exited."""
