@@ -9,8 +9,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from ._codec.plain import json_copy
-from ._wire.grants import decode as decode_grants
 from ._running_job import check_submission, parent_header
+from ._wire.grants import decode as decode_grants
 from ._wire.request import Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import CallKey, serialize_spec, times_to_ms

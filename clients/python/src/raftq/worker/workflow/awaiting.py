@@ -98,12 +98,7 @@ class CallScheduler:
                     self._stop_for_timer(call)
                 return run.deliver(call)
             except asyncio.CancelledError:
-                was_received = not call.is_abandoned and call.order < run.replay.get("received", 0)
-                if was_received and self._work is not None and self._work.has_expired_timer:
-                    self._stop_for_timer(call)
-                if not self._has_canceled:  # The handler has canceled the call, perhaps just before its own end.
-                    for step in call.steps:
-                        run.unreceived.pop(step.name, None)
+                self._on_canceled(call)
                 raise
             finally:
                 run.give_up(call)
@@ -115,6 +110,14 @@ class CallScheduler:
         if not self._has_canceled:
             await self._park(None)
         raise asyncio.CancelledError
+
+    def _on_canceled(self, call: Call) -> None:
+        was_received = not call.is_abandoned and call.order < self._run.replay.get("received", 0)
+        if was_received and self._work is not None and self._work.has_expired_timer:
+            self._stop_for_timer(call)
+        if not self._has_canceled:  # The handler has canceled the call, perhaps just before its own end.
+            for step in call.steps:
+                self._run.unreceived.pop(step.name, None)
 
     def _stop_for_timer(self, call: Call) -> None:
         """Ends a run in which a timer has won against a step that wins in other runs."""

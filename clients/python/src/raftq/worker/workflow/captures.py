@@ -90,7 +90,7 @@ class _GuardedList(_Guard, list[Any]):
 
 class _GuardedDict(_Guard, dict[Any, Any]):
     def get(self, key: Any, default: Any = None) -> Any:
-        return self[key] if key in self else default
+        return self[key] if key in self else default  # noqa: SIM401  This is that method.
 
 
 def _guard(earlier: Any, latest: Any, variable: str) -> Any:
