@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 from jsonschema import Draft202012Validator
 
 JSON = "application/json"
+QUEUE = "contract"
 
 # The CA file of each node that requires TLS.
 CA_FILES: dict[str, str] = {}

@@ -35,7 +35,7 @@ def test_generated_methods_are_current() -> None:
 
 
 def test_new_async_method_fails_check_until_generated(tmp_path: pathlib.Path) -> None:
-    for name in ("aio.py", "client.py", "group.py"):
+    for name in ("aio.py", "client.py", "_blocking_job.py", "group.py"):
         shutil.copy(PACKAGE / "src/raftq" / name, tmp_path)
     with (tmp_path / "aio.py").open("a") as source:
         source.write(NEW_METHOD)
@@ -45,5 +45,5 @@ def test_new_async_method_fails_check_until_generated(tmp_path: pathlib.Path) ->
     assert "run scripts/dev/generate-python" in stale.stderr
 
     assert generate("--package", str(tmp_path)).returncode == 0
-    assert BLOCKING_METHOD in (tmp_path / "client.py").read_text()
+    assert BLOCKING_METHOD in (tmp_path / "_blocking_job.py").read_text()
     assert generate("--package", str(tmp_path), "--check").returncode == 0

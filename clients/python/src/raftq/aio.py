@@ -26,17 +26,16 @@ from ._pickling import PicklableClient
 from ._slot_loan import current_loan
 from ._stream import StreamEvent, StreamReader
 from ._submission import H, SubmitHooks
-from ._transport.async_connection import Streams, connect
+from ._transport.async_connection import connect
+from ._transport.async_session import AsyncSession
 from ._transport.clock import now
 from ._transport.connection import CHUNK_SIZE
 from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
-from ._transport.retry import ForeignResponse, IdempotencyKeys, RetryState, SlowNode, TransportFailure, connect_failure
 from ._transport.session import Session
 from ._transport.tls import Path
 from ._waiting import SharedWaiter, Suffices
-from ._wire.http11 import Response, ResponseParser
 from ._wire.request import Request
 from .errors import ApiError, BadAnswer, Error, NotFound
 from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
@@ -53,86 +52,10 @@ T = TypeVar("T")
 FINAL_CHECKS_MAX = 64
 
 
-class _Session:
-    """An asyncio connection that sends one request at a time and follows the leader."""
-
-    def __init__(self, nodes: NodeSelector, user: str | None) -> None:
-        self._nodes = nodes
-        self._user = user
-        self._keys = IdempotencyKeys()
-        self._node = ""
-        self._peer: tuple[Any, ...] | None = None
-        self._streams: Streams | None = None
-
-    async def call(self, call: Request[T], timeout: float) -> T:
-        retry = RetryState(call, self._nodes, self._keys, self._user, timeout)
-        while True:
-            data, seconds = retry.request()
-            try:
-                response = await self._exchange(retry.node, data, seconds)
-                pause = retry.on_response(response)
-            except TransportFailure as failure:
-                self.close()
-                if not failure.idle:
-                    self._nodes.addresses.demote(self._node, self._peer)
-                pause = retry.on_failure(failure)
-            if pause is None:
-                return retry.result()
-            await asyncio.sleep(pause)
-
-    async def _exchange(self, node: str, data: bytes, seconds: float) -> Response:
-        deadline = now() + seconds
-        idle = self._streams is not None and self._node == node
-        if not idle:
-            self.close()
-            self._peer = None
-            try:
-                self._streams = await connect(self._nodes, node, seconds)
-            except OSError as error:
-                raise connect_failure(node, error) from None
-            self._node, self._peer = node, self._streams[1].get_extra_info("peername")
-
-        parser = ResponseParser(data)
-        response = None
-        cause = "the node closed the connection"
-        try:
-            response = await asyncio.wait_for(self._round_trip(parser, data), max(deadline - now(), 0.001))
-        except asyncio.TimeoutError:
-            raise SlowNode(node, sent=True) from None
-        except OSError as error:
-            cause = str(error)
-        except BadAnswer as error:
-            raise ForeignResponse(f"{node}: {error}") from None
-        finally:
-            # An aborted request leaves an unread response on the connection, so the connection can't be reused.
-            if response is None or response.closes:
-                self.close()
-        if response is None:
-            raise TransportFailure(f"{node}: {cause}", sent=True, idle=idle and not parser.began)
-        return response
-
-    async def _round_trip(self, reader: ResponseParser, data: bytes) -> Response | None:
-        if self._streams is None:
-            return None
-        source, target = self._streams
-        target.write(data)
-        while part := await source.read(CHUNK_SIZE):
-            response = reader.feed(part)
-            if response is not None:
-                return response
-        return reader.feed_eof()
-
-    def close(self) -> None:
-        if self._streams is not None:
-            # Abort, because a dead node would never acknowledge a graceful TLS shutdown.
-            self._streams[1].transport.abort()
-            self._streams = None
-
-
 class _LoopState(NamedTuple):
     """A client's state in one event loop. Connections and futures work only in the loop that created them."""
 
-    idle: deque[_Session]
+    idle: deque[AsyncSession]
     batchers: Batchers[TaskBatcher]
     #: Limits the connections of waits that time out together.
     final_checks: asyncio.Semaphore
@@ -176,7 +99,7 @@ class Client(PicklableClient):
     async def call(self, call: Request[T], timeout: float | None = None) -> T:
         """Sends a prebuilt request."""
         idle = self._loop_state().idle
-        session = idle.pop() if idle else _Session(self._nodes, self._user)
+        session = idle.pop() if idle else AsyncSession(self._nodes, self._user)
         try:
             return await session.call(call, self.timeout if timeout is None else timeout)
         finally:

@@ -14,7 +14,7 @@ from __future__ import annotations
 import functools
 import inspect
 import os
-from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping
+from collections.abc import Callable, Coroutine, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import ContextVar, copy_context
@@ -24,8 +24,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overloa
 from .. import _results
 from .._codec.plain import json_copy
 from .._introspection import signature
-from ..errors import NotFound, ResultDiscarded
-from ..job import SETTLED, continuation_of
+from ..errors import ResultDiscarded
 from ..spec import FunctionOptions, Spec
 from ..worker.coroutine_watch import CoroutineWatch
 from ..worker.failures import F, FailureHooks
@@ -37,6 +36,7 @@ from . import options as function_options
 from . import plain_kind
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
+from .pending import Pending as Pending
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
 from .schedules import FIELDS, is_undeclared_run, postpone, schedule
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
 
     from .. import aio
-    from .._stream import StreamEvent
     from ..client import Client, Job
     from ..group import Group
 
@@ -292,64 +291,6 @@ class Decorator(Protocol):
 
     @overload
     def __call__(self, body: Callable[P, T]) -> Function[P, T]: ...
-
-
-class Pending(Generic[T]):
-    """A handle to the future result of a submitted call. It follows a workflow through all of its continuations."""
-
-    def __init__(self, job: Job) -> None:
-        self.job = job
-
-    def get(self, timeout: float | None = None) -> T:
-        """Waits for the result. Raises `JobFailed` if the job fails, and `TimeoutError` after `timeout` seconds.
-
-        Raises `ResultDiscarded` if the function succeeded, but its result could not be encoded.
-        """
-        client = self.job.client
-        client._wait_for_jobs([self.job], timeout, client.functions.can_rebuild_outcome)  # noqa: SLF001
-        result: T = self.job.result
-        return result
-
-    async def aget(self, timeout: float | None = None) -> T:
-        """Waits for the result without blocking the event loop."""
-        result: T = await self.job.client.functions.wait(self.job, timeout)
-        return result
-
-    @property
-    def id(self) -> int:
-        """The job ID."""
-        return self.job.id
-
-    @property
-    def status(self) -> str | None:
-        """The job's current status; see docs/reference/jobs.md."""
-        return self._refresh().status
-
-    @property
-    def state(self) -> str | None:
-        """The job's current state, such as `waiting`, `running` or `failed`."""
-        return self._refresh().state
-
-    def stream(self, *, after: int | None = None, follow: bool = True, timeout: float | None = None) -> Iterator[StreamEvent]:
-        """Yields the values that the function emits; see `Job.stream`."""
-        return self.job.stream(after=after, follow=follow, timeout=timeout)
-
-    def ready(self) -> bool:
-        """Returns whether the job has finished, has failed, is on hold or was deleted."""
-        try:
-            return self.status in SETTLED
-        except NotFound:  # With `remove=True`, a success deletes the job.
-            return True
-
-    def _refresh(self) -> Job:
-        """Like a wait, this gives the handle the fields of the latest continuation."""
-        job = self.job.refresh()
-        while continuation := continuation_of(job.fields):
-            job.with_all_fields(job.client.job(continuation).fields)
-        return job
-
-    def __repr__(self) -> str:
-        return f"<result of {self.job!r}>"
 
 
 class FunctionRegistry:
