@@ -247,12 +247,11 @@ class RunState(RunRules):
 
     @property
     def _could_outlast_undo(self) -> bool:
-        """Whether the run must wait for interrupted code, because undos follow. A job's own process is replaced instead."""
+        """Whether the run must wait for interrupted code, which an undo could follow. A job's own process is replaced instead."""
         task = self.task
-        precedes_undos = self.has_step_failed or task.is_canceled or task.stop.is_recalled
         has_time = now() < (self.last_moment if task.stop.cause is None else task.stop.grace_ends) and not task.is_lost
         can_wait = has_time and not (has_own_process() or self.enclosing_step or is_in_event_loop())
-        return precedes_undos and can_wait and self.has_undoable_code
+        return can_wait and self.has_undoable_code
 
     def undo(self, stop: BaseException | None, wait: undo.Await | None) -> BaseException:
         """Returns the outcome of an undo run. `stop` is what has ended its replay."""
