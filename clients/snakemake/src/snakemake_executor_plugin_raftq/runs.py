@@ -78,8 +78,11 @@ class Run:
         for group, jobs in abandoned.items():
             self._logger.info(f"Canceling {len(jobs)} raftq jobs of the earlier run {group}, and waiting for them to stop.")
             # A token may see jobs that it can't cancel, such as another user's. The loop below reports those jobs.
-            with suppress(raftq.Forbidden, raftq.Invalid):
+            try:
                 self.cancel(group, f"replaced by the Snakemake run {self.group}")
+            except (raftq.Forbidden, raftq.Invalid) as error:
+                if isinstance(error, raftq.Invalid) and error.details.get("field") != "group":
+                    raise
 
         canceled = set(abandoned)
         while abandoned:
