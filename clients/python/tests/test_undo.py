@@ -324,7 +324,7 @@ def test_step_that_a_timer_has_overtaken_without_a_trace_fails_job(flows: Flows,
         is_late = asyncio.Event()
         work = asyncio.ensure_future(current_task().aio.step("work", is_late.wait))
         if style == "wait":
-            await asyncio.wait([work], timeout=0.01)
+            await asyncio.wait([work, asyncio.ensure_future(asyncio.to_thread(int))], timeout=0.05)
         elif style == "sleep":
             await asyncio.wait([work, asyncio.ensure_future(asyncio.sleep(0.01))], return_when=asyncio.FIRST_COMPLETED)
         else:

@@ -106,22 +106,30 @@ class AsyncWork:
             waiter.sleep = future
         elif name in ("_wait", "shield"):
             awaited = list(creator.f_locals.get("fs") or [creator.f_locals.get("inner")])
-            future.add_done_callback(lambda _: self._on_wait_ended(waiter, awaited))
+            future.add_done_callback(partial(self._on_wait_ended, waiter, awaited, creator.f_locals.get("return_when")))
 
-    def _on_wait_ended(self, waiter: ObservedCoroutine, awaited: list[Any]) -> None:
-        if self.has_expired_timer and all(_has_only_slept(future) for future in awaited if future and future.done()):
-            for coroutine in filter(None, map(self._tasks.get, _gathered(awaited))):
+    def _on_wait_ended(self, waiter: ObservedCoroutine, awaited: list[Any], return_when: str | None, _: object) -> None:
+        if self.has_expired_timer and not any(_ends_wait(future, return_when) for future in awaited):
+            for coroutine in filter(None, map(self._tasks.get, _unfinished(awaited))):
                 coroutine.overtaken_by = (waiter, waiter.outcomes)
 
     def count_outcome(self) -> bool:
         """Returns whether a timer has overtaken the caller's step, and has led to no other step that would tell a replay so."""
+        if (current := self.current) is not None:
+            current.outcomes += 1
+        marks = (coroutine.overtaken_by for coroutine in self._ancestors() if coroutine.overtaken_by)
+        return any(waiter.outcomes == outcomes for waiter, outcomes in marks)
+
+    def note_abandonment(self) -> None:
+        """The caller's abandoned step tells a replay of the timer."""
+        for coroutine in self._ancestors():
+            coroutine.overtaken_by = None
+
+    def _ancestors(self) -> Iterator[ObservedCoroutine]:
         coroutine = self.current
-        if coroutine is not None:
-            coroutine.outcomes += 1
-        while coroutine is not None and coroutine.overtaken_by is None:
+        while coroutine is not None:
+            yield coroutine
             coroutine = coroutine.creator
-        overtaken_by = coroutine.overtaken_by if coroutine else None
-        return overtaken_by is not None and overtaken_by[0].outcomes == overtaken_by[1]
 
     def observe_handler(self, handler: object) -> ObservedCoroutine:
         """Returns what the current task must await instead of the handler's coroutine."""
@@ -215,16 +223,21 @@ class AsyncWork:
         return not JOINS.isdisjoint(functions)
 
 
-def _has_only_slept(future: asyncio.Future[Any]) -> bool:
-    """Returns whether a task has ended with an `asyncio.sleep` outside steps."""
+def _ends_wait(future: asyncio.Future[Any], return_when: str | None) -> bool:
+    """Returns whether a future ends an `asyncio.wait` early, other than by ending with an `asyncio.sleep`."""
+    if return_when == asyncio.FIRST_EXCEPTION:
+        return future.done() and not future.cancelled() and future.exception() is not None
     coroutine: object = future.get_coro() if isinstance(future, asyncio.Task) else None
-    return isinstance(coroutine, ObservedCoroutine) and coroutine.sleep is not None and coroutine.awaited is coroutine.sleep
+    has_slept = isinstance(coroutine, ObservedCoroutine) and coroutine.sleep is not None and coroutine.awaited is coroutine.sleep
+    return return_when == asyncio.FIRST_COMPLETED and future.done() and not has_slept
 
 
-def _gathered(futures: Iterable[Any]) -> Iterator[Any]:
+def _unfinished(futures: Iterable[Any]) -> Iterator[Any]:
+    """Includes the members of a `gather`."""
     for future in futures:
-        yield future
-        yield from _gathered(getattr(future, "_children", ()))
+        if future is not None and not future.done():
+            yield future
+            yield from _unfinished(getattr(future, "_children", ()))
 
 
 @cache
@@ -282,15 +295,15 @@ def _create_request(create: Callable[..., asyncio.Future[Any]], *args: Any, **op
     return request
 
 
-def _create_timer(create: Callable[..., asyncio.TimerHandle], time: float, callback: Any, *args: Any, **options: Any) -> Any:
+def _create_timer(create: Callable[..., asyncio.TimerHandle], *args: Any, **options: Any) -> asyncio.TimerHandle:
     if (work := _current_work()) is None:
-        return create(time, callback, *args, **options)
+        return create(*args, **options)
 
-    def expire() -> None:
+    def expire(callback: Callable[..., object], *arguments: Any) -> None:
         work.has_expired_timer = True
-        callback(*args)
+        callback(*arguments)
 
-    timer = create(time, expire, **options)
+    timer = create(args[0], expire, *args[1:], **options) if args[1:] else create(*args, **options)
     # For a delay of zero, some loops return a plain handle.
     if hasattr(timer, "when"):
         work.timers.add(timer)

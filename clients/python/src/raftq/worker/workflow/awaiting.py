@@ -115,6 +115,8 @@ class CallScheduler:
         was_received = not call.is_abandoned and call.order < self._run.replay.get("received", 0)
         if was_received and self._work is not None and self._work.has_expired_timer:
             self._stop_for_timer(call)
+        if self._work is not None:
+            self._work.note_abandonment()
         if not self._has_canceled:  # The handler has canceled the call, perhaps just before its own end.
             for step in call.steps:
                 self._run.unreceived.pop(step.name, None)
