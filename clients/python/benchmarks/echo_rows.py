@@ -20,7 +20,8 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from empty_jobs import ROOT, Cluster, process, redis_server
+from empty_jobs import process, redis_server  # This import also extends the search path.
+from local_cluster import ROOT, Cluster
 
 import raftq
 from raftq.functions.prefork.watchdog import subtrees
