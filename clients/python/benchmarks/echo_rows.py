@@ -65,13 +65,11 @@ def set_up_dramatiq() -> None:
 
 
 def start_raftq(stack: ExitStack) -> System:
-    before = subtrees({os.getpid()})
     cluster = stack.enter_context(Cluster(pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory())), 1))
-    (node,) = subtrees({os.getpid()}) - before
     command = [sys.executable, "-m", "raftq", "worker", "echo_rows", "--slots", "1"]
     worker = stack.enter_context(process(*command, RAFTQ_SERVER=cluster.servers))
     function = raftq.Client(cluster.servers).task("echo")(echo)
-    return System(lambda rows: function.delay(rows).get(TIMEOUT_S), worker.started.pid, node)
+    return System(lambda rows: function.delay(rows).get(TIMEOUT_S), worker.started.pid, cluster.processes[1].pid)
 
 
 def start_dramatiq(stack: ExitStack, program: str) -> System:
