@@ -207,6 +207,22 @@ def test_cancellation_after_deploy_undoes_or_diverges_until_rollback(scenario: S
         assert undone(worker, job_id) == ["charge", "reserve"]
 
 
+def test_undos_run_up_to_the_first_that_the_code_lacks(scenario: Scenario) -> None:
+    pack: Json = {"run": "pack", "undo": {}}
+    job_id = enqueue(scenario, RESERVE, deploy(scenario, [CHARGE], [{"run": "charge"}]), pack, APPROVAL)
+    worker = scenario.worker(pending_work_ms=100)
+    wait_until_suspended_at(scenario, job_id, "approval")
+
+    scenario.release()
+    scenario.cancel(job_id)
+    assert wait_until_diverged(scenario, job_id) == ["charge"]
+    assert undone(worker, job_id) == ["pack"]
+
+    scenario.release_file.unlink()
+    assert scenario.finished_job(job_id)["status"] == "canceled"
+    assert undone(worker, job_id) == ["pack", "charge", "reserve"]
+
+
 def test_step_that_crashed_its_worker_at_once_is_undone(scenario: Scenario) -> None:
     job_id = enqueue(scenario, RESERVE, CHARGE | {"fail": "exit"}, lost_limit=0)
     lose_worker_during(scenario, "charge")
