@@ -20,7 +20,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
-from empty_jobs import process, redis_server  # This import also extends the search path.
+from empty_jobs import client, process, redis_server  # This import also extends the search path.
 from local_cluster import ROOT, Cluster
 
 import raftq
@@ -44,7 +44,7 @@ def echo(rows: Rows) -> Rows:
     return rows
 
 
-client = raftq.Client()
+# A worker serves only one client, and the imported module already has one.
 client.task("echo")(echo)
 
 
