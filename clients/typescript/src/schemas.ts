@@ -825,6 +825,7 @@ export type Job = {
   id?: number;
   name?: string | null;
   archived?: boolean;
+  arguments?: Record<string, unknown>;
   attempts?: number;
   backoff?: Backoff;
   blocked_by?: Blocker[];
@@ -1288,6 +1289,12 @@ export type Output = {
 
 export type Overlap = "allow" | "skip";
 
+export type OwnedFiles = {
+  inputs: InputVersion[];
+  outputs: string[];
+  written: string[];
+};
+
 export type ParsedValues = {
   count?: number;
   duration_ms?: number;
@@ -1563,6 +1570,7 @@ export type RowPlan = {
   index: number | null;
   job?: ExistingJob;
   member: boolean;
+  owned_files?: OwnedFiles;
   reason?: "revision" | "inputs" | "groups" | "unsuccessful";
   repeatable: boolean;
   settled?: boolean;

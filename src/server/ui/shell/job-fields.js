@@ -5,6 +5,7 @@ export const FILTER_FIELDS = [
   "id",
   "name",
   "archived",
+  "arguments",
   "attempts",
   "backoff",
   "blocked_by",
