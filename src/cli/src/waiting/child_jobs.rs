@@ -9,9 +9,8 @@ use serde_json::Value;
 
 use crate::{context::CliContext, error::CliError, parse::selector::join_ids, requests::job_json::JobJson};
 
-/// Adds the ops to those succeeded jobs whose `outcome` lacks some of their child jobs, because it covers only the last
-/// op. Ops include arguments and output, so no other job's are read.
-pub async fn load_earlier_ops(context: &CliContext, jobs: impl Iterator<Item = &mut JobJson>) -> Result<(), CliError> {
+/// Adds the ops to those succeeded jobs that have child jobs. Ops include arguments and output, so no other job's are read.
+pub async fn load_ops(context: &CliContext, jobs: impl Iterator<Item = &mut JobJson>) -> Result<(), CliError> {
     let mut jobs: HashMap<u64, &mut JobJson> =
         jobs.filter(|job| job.succeeded() && job.ops.is_empty()).map(|job| (job.id(), job)).collect();
     if jobs.is_empty() {
@@ -20,7 +19,7 @@ pub async fn load_earlier_ops(context: &CliContext, jobs: impl Iterator<Item = &
 
     let query = JobListQuery {
         ids: Some(join_ids(&jobs.keys().copied().collect::<Vec<_>>())),
-        filter: Some("ops.index > 0 and result.jobs in (true, false)".to_owned()),
+        filter: Some("result.jobs in (true, false)".to_owned()),
         archived: Some(true),
         fields: Some(Field::join(&[Field::Id, Field::Ops])),
         ..JobListQuery::default()
@@ -36,10 +35,7 @@ pub async fn load_earlier_ops(context: &CliContext, jobs: impl Iterator<Item = &
 /// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
 pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     // A result is the user's JSON, so its `jobs` field can have any shape.
-    let mut op_results: Vec<Value> = job.ops.iter().map(|op| op.result.to_value()).collect();
-    if op_results.is_empty() {
-        op_results.push(job.outcome.result.to_value());
-    }
+    let op_results: Vec<Value> = job.ops.iter().map(|op| op.result.to_value()).collect();
     let results: Vec<&Value> = op_results.iter().filter_map(|result| result["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = results.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
     let refused: Vec<&Value> = results.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();

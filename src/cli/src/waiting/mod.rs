@@ -55,7 +55,7 @@ const READ_MS_MIN: usize = 50;
 const JOBS_PER_READ: usize = 500;
 const LIVE_FIELDS: &[Field] =
     &[Field::Id, Field::Status, Field::State, Field::Version, Field::WaitReasons, Field::BlockedBy];
-const SUCCESS_FIELDS: &[Field] = &[Field::Status, Field::State, Field::ExitCode, Field::Outcome];
+const SUCCESS_FIELDS: &[Field] = &[Field::Status, Field::State, Field::ExitCode];
 const DETAIL_FIELDS: &[Field] = &[Field::Status, Field::State, Field::Suspended, Field::ErrorLine, Field::Ops];
 /// The page size for finished jobs, which is small because ops can contain output.
 const FINISHED_JOBS_PER_REQUEST: usize = 100;
@@ -180,7 +180,7 @@ async fn until_all_settled(
         let needs_details = printer.is_some() || !stuck.is_empty() || !settled.iter().all(JobJson::succeeded);
         for chunk in settled_ids.chunks(FINISHED_JOBS_PER_REQUEST) {
             let mut jobs = fetch_jobs(context, chunk, &report_fields(needs_details)).await?;
-            child_jobs::load_earlier_ops(context, jobs.values_mut()).await?;
+            child_jobs::load_ops(context, jobs.values_mut()).await?;
             for id in chunk {
                 let settled = match jobs.remove(id) {
                     Some(job)
@@ -304,7 +304,7 @@ pub async fn wait_until_settled(context: &CliContext, mut id: u64, detail: Detai
     loop {
         let mut job = poll_until_settled(context, id, detail).await?;
         let Some(continuation) = job.continuation() else {
-            child_jobs::load_earlier_ops(context, std::iter::once(&mut job)).await?;
+            child_jobs::load_ops(context, std::iter::once(&mut job)).await?;
             return Ok(job);
         };
         note_continuation(context, id, continuation);
