@@ -113,7 +113,7 @@ fn drain_and_pause_match_documented_table() {
 fn monitoring_commands_succeed() {
     let [status, members, why, workers, _stuck_worker, _blocked_schedule, _again, failed] = commands("What to watch");
     let [health, _remedy] = commands("Health problems");
-    let [_warning, _exit_code, by_queue, by_name] = commands("Failing queues");
+    let [_exit_code, by_queue, by_name] = commands("Failing queues");
     let [table, json, verify] = commands("The cluster at a glance");
 
     let site = Site::without_worker(Cluster::of_one());
