@@ -115,7 +115,7 @@ impl Model {
     }
 
     /// Does nothing if the schedule is paused, or is no longer at the slot from which the step starts. A slot
-    /// stays due during a drain.
+    /// that would run stays due during a drain.
     fn advance(&mut self, to: &ScheduleAdvance) -> Result<(), Refusal> {
         let schedule = self.schedules.get(&to.name).ok_or_else(|| unknown(&to.name))?.clone();
         if schedule.paused || schedule.version != to.version || schedule.next != to.from {
@@ -123,7 +123,7 @@ impl Model {
         }
         let taken = match &to.slot {
             None => None,
-            Some(_) if self.drained().is_some() => return Ok(()),
+            Some(slot) if !slot.missed && self.drained().is_some() => return Ok(()),
             Some(slot) if self.may_take(&schedule, slot, to.to) => Some(self.take(&to.name, &schedule, slot)),
             Some(_) => return Err(invalid("slot")),
         };

@@ -2,7 +2,7 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 44] = [
+pub const UNSET_FIELDS: [&str; 45] = [
     ".Batch.finished.fair.error",
     ".Batch.has_ended",
     ".Batch.is_outdated",
@@ -23,6 +23,8 @@ pub const UNSET_FIELDS: [&str; 44] = [
     ".Job.extras.unique.Extended[].last_dropped",
     ".Job.extras.unique.Extended[].repeats_steps",
     ".Job.extras.unique.Extended[][]",
+    // This is `prefetched`, which a running job never is.
+    ".Job.ops[].status.Running.holder.leader_term.Extended[][]",
     ".Job.wait.Facts[].awaits_peer",
     ".Job.wait.Facts[].excluded.w.Instance",
     ".Job.wait.Facts[].reservation",
