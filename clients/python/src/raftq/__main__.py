@@ -21,6 +21,7 @@ from .functions.prefork.dispatcher import Dispatcher
 from .functions.prefork.pool import ProcessPool, RecyclePolicy
 from .functions.startup import started
 from .worker import Worker, log_setup, orphan_reaper
+from .worker._main_thread import has_gevent_threads
 from .worker.gpus import device_ids
 from .worker.lifespan import SHUTDOWN_S
 from .worker.resources import check_resource
@@ -251,17 +252,12 @@ def _warning_if_slow(modules: list[str]) -> Iterator[None]:
 @contextmanager
 def _restarting_for_gevent(arguments: list[str]) -> Iterator[None]:
     """Starts over if the block patches threads with gevent, which works only before this package creates its locks and queues."""
-    was_patched = _has_gevent_threads()
+    was_patched = has_gevent_threads()
     try:
         yield
     finally:
-        if _has_gevent_threads() and not was_patched:
+        if has_gevent_threads() and not was_patched:
             os.execv(sys.executable, [sys.executable, "-m", "gevent.monkey", "--module", "raftq", *arguments])  # noqa: S606
-
-
-def _has_gevent_threads() -> bool:
-    monkey = sys.modules.get("gevent.monkey")
-    return monkey is not None and bool(monkey.is_module_patched("threading"))
 
 
 def _describe(modules: list[str]) -> str:

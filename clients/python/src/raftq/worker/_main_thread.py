@@ -8,6 +8,7 @@ only while the application leaves it the process's one wakeup descriptor.
 from __future__ import annotations
 
 import math
+import sys
 import threading
 from contextlib import suppress
 from queue import Empty, SimpleQueue
@@ -18,6 +19,12 @@ from ._queues import get_within
 T = TypeVar("T")
 
 WAKE_INTERVAL_S = 0.5
+
+
+def has_gevent_threads() -> bool:
+    """Returns whether all threads are greenlets of the main thread."""
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
 
 
 def join_interruptibly(thread: threading.Thread) -> None:

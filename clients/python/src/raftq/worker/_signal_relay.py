@@ -11,6 +11,8 @@ import os
 import signal
 import threading
 
+from ._main_thread import has_gevent_threads
+
 REPEAT_INTERVAL_S = 0.1
 
 
@@ -24,7 +26,8 @@ class SignalRelay:
         self._pipe: tuple[int, ...] = ()
 
     def start(self) -> None:
-        if not hasattr(signal, "SIGURG") or signal.getsignal(signal.SIGURG) != signal.SIG_DFL:
+        # A greenlet that reads the pipe would block all others.
+        if has_gevent_threads() or not hasattr(signal, "SIGURG") or signal.getsignal(signal.SIGURG) != signal.SIG_DFL:
             return
         self._pipe = os.pipe()
         os.set_blocking(self._pipe[1], False)
