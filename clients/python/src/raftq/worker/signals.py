@@ -5,12 +5,14 @@ from __future__ import annotations
 import functools
 import os
 import signal
+import sys
 import threading
 from collections.abc import Callable
 from queue import Empty, SimpleQueue
 from types import FrameType
 from typing import Any
 
+from ._main_thread import has_gevent_threads
 from ._queues import get_within
 from ._signal_relay import REPEAT_INTERVAL_S, SignalRelay
 
@@ -98,6 +100,12 @@ class StopSignals:
             return self._hurry()
         seconds = self._warn()
         if message == _EXPIRED and self._receive(seconds) is None:
+            return
+
+        if has_gevent_threads():
+            # No signal can be sent to a greenlet.
+            gevent = sys.modules["gevent"]
+            gevent.kill(gevent.get_hub().parent, Stopped(0))
             return
 
         self._interrupts = True
