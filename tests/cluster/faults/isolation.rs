@@ -76,17 +76,23 @@ fn disk_stall_on_majority_delays_only_writes() {
     let cluster = Cluster::with_faults();
     let command = LongCommand::start(&cluster);
     let client = cluster.client_of(cluster.leader());
+    let submit = || client.call(Call::post("/v1/jobs", &json!({ "kind": "x" })).within(SETTLE));
 
-    for (stalled, seconds) in [(cluster.followers(), 3), (cluster.nodes.iter().collect(), 8)] {
-        stalled.iter().for_each(|node| node.fail(Fault::HungDisk));
-        thread::scope(|scope| {
-            let write = scope.spawn(|| client.call(Call::post("/v1/jobs", &json!({ "kind": "x" })).within(SETTLE)));
-            let is_waiting = || command.is_running() && !write.is_finished();
-            stays("the command runs while the write waits", Duration::from_secs(seconds), is_waiting);
-            stalled.iter().for_each(|node| node.clear_fault(Fault::HungDisk));
+    thread::scope(|scope| {
+        let mut writes = Vec::new();
+        // The leader stalls last, because it would rightly step down if the followers committed an entry without it.
+        for (stalled, seconds) in [(cluster.followers(), 3), (vec![cluster.leader()], 8)] {
+            stalled.iter().for_each(|node| node.fail(Fault::HungDisk));
+            writes.push(scope.spawn(submit));
+            let is_waiting = || command.is_running() && !writes.iter().any(thread::ScopedJoinHandle::is_finished);
+            stays("the command runs while the writes wait", Duration::from_secs(seconds), is_waiting);
+        }
+
+        cluster.nodes.iter().for_each(|node| node.clear_fault(Fault::HungDisk));
+        for write in writes {
             write.join().expect("no panic").ok();
-        });
-    }
+        }
+    });
 
     command.assert_undisturbed();
 }
