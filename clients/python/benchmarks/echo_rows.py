@@ -9,6 +9,7 @@ The benchmark needs Linux, a release build of raftq (`scripts/build --release`, 
 
 from __future__ import annotations
 
+import ctypes
 import os
 import pathlib
 import shutil
@@ -84,10 +85,17 @@ def start_dramatiq(stack: ExitStack, program: str) -> System:
     return System(call, worker.started.pid, connection.info()["process_id"])
 
 
+def cpu_clock(pid: int) -> int:
+    """Returns the ID of a process's CPU clock, because the ticks in /proc are longer than a server's work for a call."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, os.strerror(error))
+    return clock.value
+
+
 def cpu_s(root: int) -> float:
     """Returns the CPU time of a process and its descendants."""
-    stats = (pathlib.Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split() for pid in subtrees({root}))
-    return sum(int(fields[11]) + int(fields[12]) for fields in stats) / os.sysconf("SC_CLK_TCK")
+    return sum(time.clock_gettime(cpu_clock(pid)) for pid in subtrees({root}))
 
 
 def measure(system: System, rows: Rows) -> list[float]:
