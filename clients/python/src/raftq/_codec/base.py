@@ -80,6 +80,16 @@ class Converter(ABC):
             raise error.inside(f"[{len(items)}]") from None
         return items
 
+    def decode_all(self, values: list[Any]) -> list[Any]:
+        unchanged_types = self.unchanged_types
+        items = []
+        try:
+            for data in values:
+                items.append(data if type(data) in unchanged_types else self.decode(data))
+        except Mismatch as error:
+            raise error.inside(f"[{len(items)}]") from None
+        return items
+
 
 def at(step: str, convert: Callable[..., Any], *args: Any) -> Any:
     """Converts a part of a value, and adds `step` to the path of a mismatch."""
@@ -167,6 +177,9 @@ class Float(Scalar):
         if isinstance(value, float) and not math.isfinite(value):
             raise Mismatch(f"{value} is not valid JSON")
         return super().encode(value, Encoding())
+
+    def decode(self, data: Any) -> Any:
+        return data if type(data) is float else super().decode(data)
 
 
 def enumeration(kind: type[enum.Enum]) -> Scalar:

@@ -42,7 +42,7 @@ class Items(Converter):
     def decode(self, data: Any) -> Any:
         if not isinstance(data, list):
             raise Mismatch.expected("an array", data)
-        items = [at(f"[{index}]", self._item.decode, item) for index, item in enumerate(data)]
+        items = self._item.decode_all(data)
         try:
             return self._build(items)
         except TypeError as error:

@@ -50,6 +50,14 @@ class Model(Converter):
         except ValueError as error:
             raise Mismatch(str(error)) from None
 
+    def decode_all(self, values: list[Any]) -> list[Any]:
+        # The adapter would bypass a model's own `model_validate_json`.
+        if self._kind.model_validate_json.__module__ == "pydantic.main":
+            with suppress(Exception):  # The slow way finds the position.
+                chunks = (json.dumps(values[start : start + CHUNK]) for start in range(0, len(values), CHUNK))
+                return [model for chunk in chunks for model in self._list_adapter.validate_json(chunk, **self._options)]
+        return super().decode_all(values)
+
     @functools.cached_property
     def _list_adapter(self) -> Any:
         import pydantic  # noqa: PLC0415  The package is optional.

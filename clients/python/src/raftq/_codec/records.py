@@ -7,7 +7,7 @@ import functools
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from .base import Converter, Encoding, Mismatch, at
+from .base import Converter, Encoding, Mismatch
 from .parts import difference
 
 
@@ -42,8 +42,18 @@ class Record(Converter):
     def decode(self, data: Any) -> Any:
         if not isinstance(data, dict):
             raise Mismatch.expected(f"an object for {self._kind.__name__}", data)
-        self._check_required(data)
-        return {name: at(f".{name}", field.converter.decode, data[name]) for name, field in self.fields.items() if name in data}
+        if data.keys() != self.fields.keys():
+            self._check_required(data)
+
+        values = {}
+        try:
+            for name, unchanged_types in self._unchanged_types.items():
+                if name in data:
+                    item = data[name]
+                    values[name] = item if type(item) in unchanged_types else self.fields[name].converter.decode(item)
+        except Mismatch as error:
+            raise error.inside(f".{name}") from None
+        return values
 
     @functools.cached_property
     def _unchanged_types(self) -> dict[str, frozenset[type]]:
@@ -110,14 +120,16 @@ class Dataclass(Record):
                 raise Mismatch(f"cannot create {self._kind.__name__}: {error}") from None
         else:
             instance = self._kind.__new__(self._kind)
-            defaults = {field.name: self._default(field) for field in self._declared if field.name not in values}
-            values = {
-                name: item for name in self._names if (item := values.get(name, defaults.get(name))) is not dataclasses.MISSING
-            }
+            if tuple(values) != self._names:
+                values = self._with_defaults(values)
 
         for name, item in values.items():
             object.__setattr__(instance, name, item)  # The class may be frozen.
         return instance
+
+    def _with_defaults(self, values: dict[str, Any]) -> dict[str, Any]:
+        defaults = {field.name: self._default(field) for field in self._declared if field.name not in values}
+        return {name: item for name in self._names if (item := values.get(name, defaults.get(name))) is not dataclasses.MISSING}
 
     def _runs_constructor(self, present: Mapping[str, Any]) -> bool:
         """Only the constructor can compute a field that a stored value lacks, because a deploy has added the field."""
