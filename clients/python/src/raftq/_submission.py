@@ -20,6 +20,9 @@ class SubmitHooks:
     def __init__(self) -> None:
         self._hooks: list[Callable[[Spec], object]] = []
 
+    def __len__(self) -> int:
+        return len(self._hooks)
+
     def add(self, hook: Callable[[Spec], object]) -> None:
         if inspect.iscoroutinefunction(hook) or inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):
             raise TypeError(f"cannot use {hook!r} as a submit hook: its code would never run; remove `async` and `yield`")

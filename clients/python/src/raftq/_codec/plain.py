@@ -8,22 +8,30 @@ from itertools import chain
 from math import isfinite
 from typing import Any
 
-from .._wire.request import encoder
+from .._wire.request import Fragment, encoder
 
 #: The types whose values are always valid JSON, and immutable.
 LEAVES: frozenset[type] = frozenset({str, int, bool, type(None)})
 # From this length, checking a list as a whole is faster than checking each row.
 TABLE_ROWS_MIN = 8
+# A longer table is checked and encoded in parts of this length, whose temporary objects fit in the processor's cache.
+CHUNK_ROWS = 256
+
+# A table contains no containers, and therefore no cycle.
+_encode_table = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False, check_circular=False).encode
 
 
 class NotExactJson(Exception):
     """A value contains something that `json.loads` never returns."""
 
 
-def exact_copy(value: Any) -> Any:
-    """Copies a value that consists only of JSON's own types, and therefore arrives unchanged whatever its annotation is."""
+def exact_copy(value: Any, *, allows_fragments: bool = False) -> Any:
+    """Copies a value that consists only of JSON's own types, and therefore arrives unchanged whatever its annotation is.
+
+    If only `to_json` will read the copy, `allows_fragments` encodes long tables immediately instead of copying their rows.
+    """
     try:
-        return _exact_copy(value)
+        return _exact_copy(value, allows_fragments)
     except RecursionError:
         raise TypeError("the value contains itself, or is nested too deeply") from None
 
@@ -46,7 +54,7 @@ def json_copy(value: Any, default: Callable[[Any], Any] | None = None) -> Any:
     return json.loads(text)
 
 
-def _exact_copy(value: Any) -> Any:
+def _exact_copy(value: Any, allows_fragments: bool) -> Any:
     kind = type(value)
     if kind is dict:
         copy = value.copy()
@@ -54,15 +62,28 @@ def _exact_copy(value: Any) -> Any:
             if type(key) is not str:
                 raise NotExactJson
             if type(item) not in LEAVES:
-                copy[key] = _exact_copy(item)
+                copy[key] = _exact_copy(item, allows_fragments)
         return copy
     if kind is list:
-        if len(value) >= TABLE_ROWS_MIN and _is_table(value):
+        if allows_fragments and len(value) > CHUNK_ROWS:
+            if fragment := _table_fragment(value):
+                return fragment
+        elif len(value) >= TABLE_ROWS_MIN and _is_table(value):
             return list(map(dict.copy, value))
-        return [item if type(item) in LEAVES else _exact_copy(item) for item in value]
+        return [item if type(item) in LEAVES else _exact_copy(item, allows_fragments) for item in value]
     if kind in LEAVES or (kind is float and isfinite(value)):
         return value
     raise NotExactJson
+
+
+def _table_fragment(rows: list[Any]) -> Fragment | None:
+    texts = []
+    for start in range(0, len(rows), CHUNK_ROWS):
+        chunk = rows[start : start + CHUNK_ROWS]
+        if not _is_table(chunk):
+            return None
+        texts.append(_encode_table(chunk)[1:-1])
+    return Fragment(f"[{','.join(texts)}]")
 
 
 def _is_table(rows: list[Any]) -> bool:
@@ -70,10 +91,18 @@ def _is_table(rows: list[Any]) -> bool:
     if type(rows[0]) is not dict or set(map(type, rows)) != {dict}:
         return False
     cells = list(chain.from_iterable(map(dict.values, rows)))
-    kinds = set(map(type, cells)) - LEAVES
-    if kinds and (kinds != {float} or not all(map(isfinite, filter(float.__instancecheck__, cells)))):
-        return False
-    return set(map(type, chain.from_iterable(rows))) <= {str}
+    # The slices cover all cells, and are the columns if the rows are alike.
+    width = len(rows[0]) or 1
+    columns = (cells[start::width] for start in range(width))
+    return all(map(_are_leaves, columns)) and set(map(type, chain.from_iterable(rows))) <= {str}
+
+
+def _are_leaves(cells: list[Any]) -> bool:
+    kinds = set(map(type, cells))
+    if kinds - LEAVES != {float}:
+        return kinds <= LEAVES
+    # A sum that overflows only causes the slower check.
+    return isfinite(sum(cells if len(kinds) == 1 else filter(float.__instancecheck__, cells)))
 
 
 def _check_keys(value: Any) -> None:

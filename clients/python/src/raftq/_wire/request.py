@@ -6,6 +6,7 @@ import hashlib
 import json
 import re
 from collections.abc import Callable, Mapping
+from itertools import chain
 from typing import Any, Generic, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
@@ -14,6 +15,8 @@ from .http11 import Response
 T = TypeVar("T")
 #: A JSON object of the API, such as a job or a spec, as it is before encoding or after decoding.
 Fields = dict[str, Any]
+#: Decodes a response body.
+Decode = Callable[[bytes], Any]
 
 #: Other keys are sent as digests. The cluster would take `order/17` for a counter, and a header cannot carry every text.
 PLAIN_KEY = re.compile(r"[!-.0-~]{1,200}")
@@ -24,12 +27,42 @@ def encoder(default: Callable[[Any], Any] | None = None) -> Callable[[object], s
     return json.JSONEncoder(separators=(",", ":"), allow_nan=False, ensure_ascii=False, default=default).encode
 
 
+class Fragment:
+    """A value that is already encoded, which `to_json` accepts anywhere inside another value."""
+
+    __slots__ = ("text",)
+
+    def __init__(self, text: str) -> None:
+        self.text = text
+
+
 _encode = encoder()
+# Stands for a fragment. No valid value contains a lone surrogate, because UTF-8 cannot represent it.
+_GAP = "\udc00"
 
 
 def to_json(value: object) -> bytes:
     """Encodes `value` as JSON. Raises `TypeError` or `ValueError` if the value is not serializable."""
-    return _encode(value).encode()
+    try:
+        return _encode(value).encode()
+    except TypeError:
+        pass
+    return _encode_with_fragments(value).encode()
+
+
+def _encode_with_fragments(value: object) -> str:
+    texts: list[str] = []
+
+    def leave_gap(part: object) -> Any:
+        if not isinstance(part, Fragment):
+            return json.JSONEncoder().default(part)  # Raises the usual error.
+        texts.append(part.text)
+        return _GAP
+
+    first, *others = encoder(leave_gap)(value).split(f'"{_GAP}"')
+    if len(others) != len(texts):
+        raise ValueError(f"cannot encode the text {_GAP!r}: it is not valid Unicode")
+    return "".join([first, *chain.from_iterable(zip(texts, others))])
 
 
 class _Request(NamedTuple):
@@ -51,7 +84,7 @@ class _Request(NamedTuple):
     #: Whether an earlier call with the same key may have been applied.
     is_uncertain: bool = False
     #: Decodes the response body for `read`.
-    decode: Callable[[bytes], Any] = json.loads
+    decode: Decode = json.loads
 
 
 class Request(_Request, Generic[T]):

@@ -123,7 +123,7 @@ class Function(Generic[P, T]):
         Arguments are rebuilt from their annotations, and one that would not arrive equal also raises `TypeError`. Without an
         annotation, a tuple arrives as a list. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
-        spec = self.spec(*args, **kwargs)
+        spec = self._call_spec(args, kwargs, is_read=bool(self.client._hooks))  # noqa: SLF001
         if function_options.retries_failed_call(self.options, spec):
             spec["on_conflict"] = "retry_failed"
         return Pending(self.client.submit(**cast("Any", spec)))
@@ -145,12 +145,17 @@ class Function(Generic[P, T]):
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
+        return self._call_spec(args, kwargs, is_read=True)
+
+    def _call_spec(self, args: tuple[Any, ...], kwargs: dict[str, Any], *, is_read: bool) -> Spec:
+        """`is_read` means that application code sees the spec, so that no argument can be encoded yet."""
         if "kind" in self.options:
             return cast("Spec", self._plain_spec(args, kwargs))
         self._check_name()
         self._check(args, kwargs)
-        spec = self._spec(kind_of(self.name), args, kwargs)
-        if self.options.get("unique_call") or self.options.get("on_conflict"):
+        has_key = self.options.get("unique_call") or self.options.get("on_conflict")
+        spec = self._spec(kind_of(self.name), args, kwargs, allows_fragments=not (is_read or has_key))
+        if has_key:
             function_options.add_derived_key(spec, self._signature, spec["args"])
         return cast("Spec", spec)
 
@@ -174,9 +179,11 @@ class Function(Generic[P, T]):
             self.name, when, self._job_options() if "kind" in self.options else self._spec(kind_of(self.name), (), {})
         )
 
-    def _spec(self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+    def _spec(
+        self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any], *, allows_fragments: bool = False
+    ) -> dict[str, Any]:
         # Copy the arguments, because the caller may mutate them before submitting the job.
-        arguments = self._values.encode_call(args, kwargs)
+        arguments = self._values.encode_call(args, kwargs, allows_fragments=allows_fragments)
         call: dict[str, Any] = {"function": self.name, **arguments}
         function_options.write(self.options, call)
         return {"name": job_name(self.name), **self._job_options(), "kind": kind, "args": call}
@@ -526,7 +533,7 @@ def _stored_result(function: Function[..., Any], call: function_options.Invocati
     try:
         if task.kind == function.options.get("kind"):
             return values.encode_plain_kind(RESULT, task.result)
-        return None if task.result is None else values.encode_result(task.result)
+        return None if task.result is None else values.encode_result(task.result, allows_fragments=True)
     except Exception as error:
         if "hands_on" in call:  # The next chain step must not run without this result.
             raise Fail("result", f"cannot pass this result to the next function: {error}", retryable=False) from error

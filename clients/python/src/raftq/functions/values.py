@@ -50,10 +50,10 @@ class FunctionValues:
         self._default = default
         self._converters: dict[tuple[str, bool], Converter] = {}
 
-    def encode_call(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    def encode_call(self, args: Sequence[Any], kwargs: Mapping[str, Any], *, allows_fragments: bool = False) -> dict[str, Any]:
         """Returns a copy of the arguments for an invocation. `typed` lists the positions and keywords of the marked values."""
         values: dict[int | str, Any] = dict([*enumerate(args), *kwargs.items()])
-        encoded = {slot: self._encode(slot, value) for slot, value in values.items()}
+        encoded = {slot: self._encode(slot, value, allows_fragments) for slot, value in values.items()}
         call: dict[str, Any] = {
             "args": [encoded[position].data for position in range(len(args))],
             "kwargs": {name: encoded[name].data for name in kwargs},
@@ -82,9 +82,9 @@ class FunctionValues:
             unset_fields.restore(dict([*enumerate(args), *kwargs.items()]), call["unset"])
         return args, kwargs
 
-    def encode_result(self, value: Any) -> Any:
+    def encode_result(self, value: Any, *, allows_fragments: bool = False) -> Any:
         """Returns the result to store, which is marked if it must be rebuilt."""
-        encoded = self._encode(RESULT, value)
+        encoded = self._encode(RESULT, value, allows_fragments)
         if _results.is_marked(encoded.data):  # Without a marker of its own, the result would be taken for a marker.
             return _results.typed(self._convert(RESULT, value, is_plain_kind=False).data)
         return _results.typed(encoded.data) if encoded.is_typed else encoded.data
@@ -99,9 +99,9 @@ class FunctionValues:
     def decode_plain_kind(self, slot: Slot, data: Any) -> Any:
         return self._decode(slot, data, is_plain_kind=True)
 
-    def _encode(self, slot: Slot, value: Any) -> Encoded:
+    def _encode(self, slot: Slot, value: Any, allows_fragments: bool) -> Encoded:
         with suppress(NotExactJson):
-            return Encoded(exact_copy(value))
+            return Encoded(exact_copy(value, allows_fragments=allows_fragments))
         if self._default is not None and not _is_serializable(value):
             with suppress(TypeError):
                 return Encoded(json_copy(value, self._default))

@@ -111,7 +111,7 @@ class Task(TaskUpdates):
 
         #: The JSON value to store on success.
         self.result: Any = None
-        #: A result that is already a copy in JSON's own types.
+        #: A result that is already a copy that `to_json` encodes exactly.
         self.json_result: Any = None
         #: Whether the outcome has been passed to the lease holder.
         self.ended = False
@@ -458,7 +458,7 @@ class Task(TaskUpdates):
         # Without a receipt, all signals count as read. A task that reports for a dead child process can't rule out any steps.
         if outcome == "failure" or (outcome == "success" and self._is_workflow):
             fields = {**fields, **({"receipt": {}} if self._workflow is None else self._workflow.outcome_fields(outcome))}
-        return self.item(to_json(fields)[1:-1].decode())
+        return to_json({"job": self.id, "lease": self.lease, **fields})
 
     def begins_with(self, item: bytes, members: bytes) -> bool:
         """Returns whether an encoded lease call of this task has these members first, where no user data can be."""
