@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import json
 import logging
 import uuid
 from collections.abc import Iterable, Mapping, Sequence
@@ -10,8 +11,7 @@ from typing import Any, NamedTuple, TypeVar
 
 from ._codec.plain import json_copy
 from ._running_job import check_submission, parent_header
-from ._wire.grants import decode as decode_grants
-from ._wire.request import Fields, Request, get, identity, segment, to_json, write
+from ._wire.request import Decode, Fields, Request, get, identity, segment, to_json, write
 from .errors import Aborted, ApiError
 from .spec import CallKey, serialize_spec, times_to_ms
 
@@ -427,18 +427,18 @@ def _granted(response: Any) -> Grants:
     return grants
 
 
-def claim(request: Mapping[str, Any]) -> Request[Grants]:
+def claim(request: Mapping[str, Any], decode: Decode = json.loads) -> Request[Grants]:
     """Claims jobs, each with a lease."""
     wait = request.get("wait_ms", 0) / 1000
-    return Request("POST", "/v1/claim", to_json(request), _granted, wait=wait, decode=decode_grants)
+    return Request("POST", "/v1/claim", to_json(request), _granted, wait=wait, decode=decode)
 
 
-def leases(items: list[bytes], claim: bytes | None = None) -> Request[tuple[list[Fields], Grants]]:
+def leases(items: list[bytes], claim: bytes | None = None, decode: Decode = json.loads) -> Request[tuple[list[Fields], Grants]]:
     """Sends JSON-encoded lease calls and an optional claim. The result contains the call results and the claimed jobs."""
     body = b'{"items":[' + b",".join(items) + (b'],"claim":' + claim + b"}" if claim else b"]}")
     # Any child jobs must be accepted even while submissions are closed, because their parent's work is already done.
     headers = "raftq-keep-jobs: true\r\n"
-    return Request("POST", "/v1/leases", body, _lease_results, headers=headers, decode=decode_grants)
+    return Request("POST", "/v1/leases", body, _lease_results, headers=headers, decode=decode)
 
 
 def _lease_results(response: Fields) -> tuple[list[Fields], Grants]:

@@ -9,6 +9,7 @@ OfferSender (long poll) ──► ready ──► program ──► LeaseKeeper,
 from __future__ import annotations
 
 import inspect
+import json
 import logging
 import math
 import os
@@ -26,7 +27,8 @@ from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.contact import CONTACT_TIMEOUT_S, ContactMonitor
 from .._transport.session import Session, SessionClosed
-from .._wire.request import to_json
+from .._wire.grants import decode as decode_for_children
+from .._wire.request import Decode, to_json
 from ..errors import ApiError, Error
 from ._main_thread import get_interruptibly
 from ._stuck import StuckMonitor
@@ -139,8 +141,9 @@ class Worker:
         #: Counts of free slots for the next long poll, followed by `None` after a stop.
         self._free: SimpleQueue[int | None] = SimpleQueue()
 
-        self._offers = OfferSender(client, self.name)
-        self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._on_slots_freed)
+        decode: Decode = decode_for_children if in_processes else json.loads
+        self._offers = OfferSender(client, self.name, decode)
+        self._lease_keeper = LeaseKeeper(client.session(), self._next_claim, self._on_slots_freed, decode)
         self._claims = threading.Thread(target=self._claim_all, name="raftq claims", daemon=True)
         self._rejection: ApiError | None = None
         self._stopped_at = math.inf

@@ -25,7 +25,7 @@ from typing import Any, NamedTuple
 from .. import _endpoints as endpoints
 from .._transport.clock import now
 from .._transport.session import Session, SessionClosed
-from .._wire.request import to_json
+from .._wire.request import Decode, to_json
 from ..errors import ApiError, Error
 from ._queues import Inbox, get_within
 from .task import Fail, Task
@@ -97,8 +97,10 @@ class LeaseKeeper:
         session: Session,
         claim: Callable[[int], bytes | None],
         granted: Callable[[endpoints.Grants, float, int], None],
+        decode: Decode = json.loads,
     ) -> None:
         self._session = session
+        self._decode = decode
         #: Returns the claim for a number of free slots, or `None` if the worker wants no more jobs.
         self._claim = claim
         #: Receives the claimed jobs, the time at which the claim was sent, and the number of freed slots.
@@ -309,7 +311,7 @@ class LeaseKeeper:
             return
         free = sum(call.slots for call in batch)
         claim = self._claim(free) if free and not self._isolated else None
-        request = endpoints.leases([call.item for call in batch], claim)
+        request = endpoints.leases([call.item for call in batch], claim, self._decode)
 
         sent = now()
         try:

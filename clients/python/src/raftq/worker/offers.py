@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from .. import _endpoints as endpoints
 from .._transport.session import SessionClosed
+from .._wire.request import Decode
 from ..errors import Error
 from .resources import Offer
 
@@ -44,9 +45,10 @@ class _OpenClaim:
 class OfferSender:
     """Sends one claim at a time. Any thread can withdraw that claim."""
 
-    def __init__(self, client: WorkerClient, worker: str) -> None:
+    def __init__(self, client: WorkerClient, worker: str, decode: Decode) -> None:
         self._client = client
         self._worker = worker
+        self._decode = decode
         self.session = client.session()
         self._open: _OpenClaim | None = None
         self._is_stopped = False
@@ -59,7 +61,7 @@ class OfferSender:
             if self._is_stopped:
                 raise SessionClosed
             self.withdraw_if_outdated()
-            return self.session.call(endpoints.claim({**request, **resources.fields}), math.inf)
+            return self.session.call(endpoints.claim({**request, **resources.fields}, self._decode), math.inf)
         finally:
             self._open = None
             claim.returned.set()

@@ -10,7 +10,7 @@ from typing import Any
 
 from ..._wire.grants import LargeGrant
 from ..._wire.request import to_json
-from .messages import TAGS, Message, RunTask, decode, encode
+from .messages import AnnounceFailure, Message, RunTask, TaskFinished, decode, encode
 
 CHUNK_SIZE = 1 << 16
 #: Names the descriptor of a second channel, on which a child receives the results of its `record` calls. Any thread can wait for
@@ -35,13 +35,20 @@ class Channel:
         self._data = bytearray()
         #: The length of the buffer prefix that is known to contain no newline.
         self._scanned_bytes = 0
+        #: Whether the item of `TaskFinished` follows its array and a tab.
+        self.sends_verbatim = False
 
     def send(self, message: Message) -> None:
         """Sends a message. Raises `OSError` if the peer has exited."""
-        if isinstance(message, RunTask) and isinstance(message.claimed, LargeGrant):
-            self._socket.sendall(b"[%b,%b]\n" % (to_json(TAGS[RunTask]), message.claimed.encoded().replace(b"\n", b" ")))
+        if isinstance(message, (RunTask, AnnounceFailure)) and isinstance(message.claimed, LargeGrant):
+            tag, claimed, *others = encode(message)
+            parts = [b"[%b," % to_json(tag), *claimed.encoded_parts(), *(b",%b" % to_json(other) for other in others), b"]\n"]
+            line = b"".join(parts)
+        elif isinstance(message, TaskFinished) and self.sends_verbatim and "\n" not in message.item:
+            line = b"%b\t%b\n" % (to_json(encode(message._replace(item=""))), message.item.encode())
         else:
-            self._socket.sendall(to_json(encode(message)) + b"\n")
+            line = to_json(encode(message)) + b"\n"
+        self._socket.sendall(line)
 
     def receive(self, timeout: float | None = None) -> Message | None:
         """Returns the next message, or `None` after `timeout` seconds. Raises `EOFError` if the peer has exited."""
@@ -73,12 +80,14 @@ class Channel:
         if end < 0:
             self._scanned_bytes = len(self._data)
             return None
-        line = self._data[:end].decode()
+        line = str(memoryview(self._data)[:end], "utf-8")
         del self._data[: end + 1]
         self._scanned_bytes = 0
 
         array, length = _parse_json(line)
-        if length != len(line):
+        if line.startswith("\t", length):
+            array[1] = line[length + 1 :]
+        elif length != len(line):
             raise ValueError("cannot decode a message: other data follows it")
         return array
 

@@ -105,6 +105,8 @@ class ChildRunner(SlotLender):
                     self._announce(message)
                 elif isinstance(message, messages.Configure):
                     self._configure(message)
+                elif isinstance(message, messages.AllowVerbatimOutcomes):
+                    self._channel.sends_verbatim = True
                 elif isinstance(message, messages.ShutDown):
                     return True
         return False

@@ -104,6 +104,7 @@ class Execution:
             if configuration != self.child.configuration:
                 self.child.configuration = configuration
                 self.child.send(configuration)
+                self.child.send(messages.AllowVerbatimOutcomes())
             self.child.send(messages.RunTask(self.task.claimed))
         except OSError:
             self.is_over = self.is_unread = True

@@ -24,6 +24,10 @@ class Configure(NamedTuple):
     cluster: str | None = None
 
 
+class AllowVerbatimOutcomes(NamedTuple):
+    """The worker can read the item of `TaskFinished` after the array, where it needs no escaping."""
+
+
 class RunTask(NamedTuple):
     """The child must run the function of a claimed job."""
 
@@ -219,6 +223,7 @@ TaskCommand = Union[RequestStop, Interrupt, RejectWait]
 
 TAGS: dict[type[Message], str] = {
     Configure: "configure",
+    AllowVerbatimOutcomes: "verbatim",
     RunTask: "run",
     RequestStop: "cancel",
     Interrupt: "stop",
