@@ -13,7 +13,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Cluster, LATEST_RELEASE, Process, SETTLE, Session, eventually, raftq_ok,
+    Call, Cluster, LATEST_RELEASE, Process, SETTLE, Session, bash_ok, eventually, raftq_ok,
     upgrade::{released_cluster, restart_with},
 };
 
@@ -84,6 +84,24 @@ fn rolling_upgrade_from_latest_release_keeps_replicas_identical() {
     assert_all_jobs_finish(&cluster);
     let (code, stdout) = Process::output(&cluster, &["cluster", "verify"]);
     assert_eq!(code, Some(0), "{stdout}");
+}
+
+/// A job runs the new CLI as soon as its machine has the package, which is before any node restarts.
+#[test]
+fn read_results_from_nodes_of_latest_release_succeeds() {
+    let Some((cluster, _)) = released_cluster(LATEST_RELEASE) else { return };
+    let session = Session::new(&cluster, "q");
+    let spec = session.task_with(1, json!({"retries": 0, "params": {"size": "small"}}));
+    session.submit_each(&[spec.clone(), spec]);
+    session.succeed(&session.take(), json!({"loss": 0.5}));
+    let failure = json!({"outcome": "failure", "fail_reason": "error", "error": "bad"});
+    session.lease_ok(session.take().item("finish", failure));
+
+    let read = |line: &str| serde_json::from_str::<Value>(&bash_ok(&cluster, line)).unwrap();
+    assert_eq!(read("raftq result 1"), json!({"loss": 0.5}));
+    assert_eq!(read("raftq results -q q --state succeeded")["result"], json!({"loss": 0.5}));
+    let export = bash_ok(&cluster, "raftq list -q q --format csv -o id,params,result,error");
+    assert_eq!(export, "id,size,loss,error\n1,small,0.5,\n2,small,,bad\n");
 }
 
 struct StopOnDrop<'a>(&'a AtomicBool);

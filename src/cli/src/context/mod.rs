@@ -1,5 +1,6 @@
 //! State that all commands share: the client, the output and the overall deadline.
 
+mod older_fields;
 mod request;
 
 use std::{borrow::Cow, path::PathBuf, time::Duration};
