@@ -171,7 +171,7 @@ fn added_memory<T: Send>(cluster: &Cluster, work: impl FnOnce() -> T + Send) -> 
             added = growth.fold(added, u64::max);
             thread::park_timeout(Duration::from_millis(2));
         }
-        (working.join().expect("the request has a response"), added)
+        (working.join().unwrap_or_else(|panic| panic!("{:?}", panic.downcast_ref::<String>())), added)
     })
 }
 

@@ -2,8 +2,8 @@
 //!
 //! In HTTP/2, dropping an unread body makes the node signal the client to stop sending, after the response. The
 //! protocol allows this, but some versions of curl then show an error instead of the response. In HTTP/1, hyper closes
-//! the connection, and a client that is still sending can lose the response. The rest of a small body is therefore read
-//! first.
+//! the connection, and a client that is still sending can lose the response. The rest of the body is therefore read
+//! and discarded.
 
 use std::{
     pin::Pin,
@@ -12,10 +12,9 @@ use std::{
 };
 
 use http_body_util::BodyExt;
-use hyper::body::{Body, Buf, Frame, SizeHint};
+use hyper::body::{Body, Frame, SizeHint};
 
-/// A client that sends more than this is signaled to stop.
-const BYTES_MAX: usize = 128 * 1024;
+/// A client that sends for longer than this is signaled to stop.
 const TIME_MAX: Duration = Duration::from_secs(2);
 
 pub struct DrainOnDrop<B: Body + Send + Unpin + 'static>(Option<B>);
@@ -60,41 +59,5 @@ impl<B: Body + Send + Unpin + 'static> Drop for DrainOnDrop<B> {
 }
 
 async fn drain_body(mut body: impl Body + Unpin) {
-    let mut left = BYTES_MAX;
-    while let Some(Ok(frame)) = body.frame().await {
-        let bytes = frame.data_ref().map_or(0, Buf::remaining);
-        match left.checked_sub(bytes) {
-            Some(rest) => left = rest,
-            None => return,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::convert::Infallible;
-
-    use futures::{SinkExt, channel::mpsc, stream::StreamExt};
-    use http_body_util::StreamBody;
-    use hyper::body::Bytes;
-
-    use super::*;
-
-    /// Returns how many pieces are consumed after the body is dropped.
-    async fn taken(chunk_bytes: usize, chunk_count: usize) -> usize {
-        let (mut sender, receiver) = mpsc::channel::<Bytes>(0);
-        let frames = receiver.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
-        drop(DrainOnDrop::new(StreamBody::new(frames)));
-        let mut taken = 0;
-        while taken < chunk_count && sender.send(vec![0; chunk_bytes].into()).await.is_ok() {
-            taken += 1;
-        }
-        taken
-    }
-
-    #[tokio::test]
-    async fn small_remainder_is_drained_but_large_is_not() {
-        assert_eq!(taken(1_000, 20).await, 20);
-        assert!(taken(80_000, 20).await < 5);
-    }
+    while let Some(Ok(_)) = body.frame().await {}
 }

@@ -266,12 +266,13 @@ async fn missing_body_times_out_at_deadline() {
 async fn request_rejected_before_its_body_keeps_connection_open() {
     let cluster = TestCluster::formed(1).await;
     let mut connection = TestConnection::open(&cluster, 0).await;
-    let invalid = post_request("/v1/jobs", "raftq-timeout-ms: soon\r\n", JOB);
+    let body = " ".repeat(900_000);
+    let invalid = post_request("/v1/jobs", "raftq-timeout-ms: soon\r\n", &body);
 
-    connection.send(invalid.strip_suffix(JOB).expect("the body comes last")).await;
+    connection.send(invalid.strip_suffix(&body).expect("the body comes last")).await;
     connection.receive().await.assert_status(400);
 
-    connection.send(&format!("{JOB}{}", submit_request())).await;
+    connection.send(&format!("{body}{}", submit_request())).await;
     assert_eq!(connection.receive().await.ok()["results"][0]["ok"], true);
     cluster.end().await;
 }
