@@ -264,6 +264,10 @@ impl Attempt {
 /// Releases a blocking handler that outlives its worker while it waits for a commit.
 impl Drop for Attempt {
     fn drop(&mut self) {
+        // Usually nobody is left to receive the failure, which takes several allocations.
+        if !self.task.is_shared() {
+            return;
+        }
         self.task.workflow().change(|run| run.abort(Interrupt::Ended.into(), Some(Interrupt::Ended)));
         // An undo that owns a clone of the task would keep it alive.
         drop(self.task.workflow().change(|run| std::mem::take(&mut run.undos.code)));

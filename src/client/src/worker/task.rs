@@ -181,6 +181,11 @@ impl Task {
         Self { state: Arc::new(state) }
     }
 
+    /// Returns whether another clone exists. If none does, none can appear.
+    pub(super) fn is_shared(&self) -> bool {
+        Arc::strong_count(&self.state) > 1
+    }
+
     pub(super) fn time_limit(&self) -> Option<Duration> {
         self.state.grant.op.timeout_ms.map(Duration::from_millis)
     }
