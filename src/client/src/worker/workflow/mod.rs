@@ -29,7 +29,7 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
-use tokio::{sync::watch, time::sleep_until};
+use tokio::{sync::Notify, time::sleep_until};
 
 use self::run::{Demand, Run, SlotState};
 pub(super) use self::{
@@ -51,27 +51,37 @@ pub use self::{
 
 /// The steps of one attempt, which the handler and the worker's thread share.
 pub(super) struct Workflow {
-    run: Mutex<Run>,
-    demand: watch::Sender<Demand>,
+    state: Mutex<State>,
+    demand_changed: Notify,
+}
+
+struct State {
+    run: Run,
+    /// The run's demand after its latest change.
+    demand: Demand,
 }
 
 impl Workflow {
     pub fn new(settings: RunSettings) -> Self {
         let run = Run::new(settings);
-        Self { demand: watch::Sender::new(run.demand()), run: Mutex::new(run) }
+        Self { state: Mutex::new(State { demand: run.demand(), run }), demand_changed: Notify::new() }
     }
 
     /// Changes the run, and tells the worker's thread what the run needs now.
     pub fn change<T>(&self, edit: impl FnOnce(&mut Run) -> T) -> T {
-        let mut run = self.lock();
-        let result = edit(&mut run);
-        let demand = run.demand();
-        self.demand.send_if_modified(|known| std::mem::replace(known, demand) != demand);
+        let mut state = self.lock();
+        let result = edit(&mut state.run);
+        let demand = state.run.demand();
+        let has_changed = std::mem::replace(&mut state.demand, demand) != demand;
+        drop(state);
+        if has_changed {
+            self.demand_changed.notify_waiters();
+        }
         result
     }
 
     pub fn inspect<T>(&self, read: impl FnOnce(&Run) -> T) -> T {
-        read(&self.lock())
+        read(&self.lock().run)
     }
 
     /// Completes when a `record` call is due. This method is cancel safe.
@@ -81,7 +91,7 @@ impl Workflow {
 
     /// Completes when a wait opens or ends, which restarts the job's time limit.
     pub async fn wait_for_time_limit_restart(&self) {
-        let started_at = self.demand.borrow().time_limit_started_at;
+        let started_at = self.demand().time_limit_started_at;
         self.wait_until(|demand| demand.time_limit_started_at != started_at).await;
     }
 
@@ -111,12 +121,23 @@ impl Workflow {
         }
     }
 
-    async fn wait_until(&self, condition: impl FnMut(&Demand) -> bool) -> Demand {
-        let mut receiver = self.demand.subscribe();
-        *receiver.wait_for(condition).await.expect("the workflow owns the sender")
+    async fn wait_until(&self, mut condition: impl FnMut(&Demand) -> bool) -> Demand {
+        loop {
+            // The future receives every notification after its creation, even before its first poll.
+            let changed = self.demand_changed.notified();
+            let demand = self.demand();
+            if condition(&demand) {
+                return demand;
+            }
+            changed.await;
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Run> {
-        self.run.lock().expect("no holder of this lock panics")
+    fn demand(&self) -> Demand {
+        self.lock().demand
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().expect("no holder of this lock panics")
     }
 }

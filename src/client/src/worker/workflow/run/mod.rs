@@ -184,10 +184,12 @@ pub(in crate::worker) enum Progress {
 impl Run {
     pub fn new(settings: RunSettings) -> Self {
         let backoffs = Backoffs::new(&settings.replay);
-        let mut run = Self { backoffs, time_limit_started_at: Some(Instant::now()), ..Self::default() };
-        settings.replay.started.iter().for_each(|name| run.replay.expect(name, true));
-        run.undos.is_collecting = settings.replay.undoing;
-        Self { settings, ..run }
+        let mut run = Self { settings, backoffs, time_limit_started_at: Some(Instant::now()), ..Self::default() };
+        for name in &run.settings.replay.started {
+            run.replay.expect(name, true);
+        }
+        run.undos.is_collecting = run.settings.replay.undoing;
+        run
     }
 
     pub fn begin_replay(&mut self, history: History) {
