@@ -7,7 +7,7 @@ use tokio::{
     sync::Notify,
     time::{sleep, timeout},
 };
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use tokio_util::task::AbortOnDropHandle;
 
 use super::{
     Failure, Interrupt, Task,
@@ -31,16 +31,22 @@ pub(super) struct Supervisor {
     /// Requests the touch that starts the grace period in the cluster.
     pub renewal_requested: Notify,
     /// The job was killed or might run elsewhere, so its grace period no longer applies.
-    grace_revoked: CancellationToken,
-    /// The handler has used up its time to return.
-    overdue: CancellationToken,
+    grace_revoked: Notify,
+    /// The handler has used up its time to return. Each of these has one waiter.
+    abort_due: Notify,
+    overdue: Notify,
 }
 
 impl Supervisor {
     pub fn new(session: Arc<Session>, task: Task) -> Self {
-        let grace_revoked = CancellationToken::new();
-        let overdue = CancellationToken::new();
-        Self { session, task, renewal_requested: Notify::new(), grace_revoked, overdue }
+        Self {
+            session,
+            task,
+            renewal_requested: Notify::new(),
+            grace_revoked: Notify::new(),
+            abort_due: Notify::new(),
+            overdue: Notify::new(),
+        }
     }
 
     /// Returns the outcome once no code of the handler runs anymore.
@@ -70,7 +76,7 @@ impl Supervisor {
         };
         self.task.signal(reason);
         if skips_grace {
-            self.grace_revoked.cancel();
+            self.grace_revoked.notify_one();
         }
     }
 
@@ -87,12 +93,11 @@ impl Supervisor {
 
         let handler = self.session.application_runtime.spawn(chain.clone().run_job(task.clone()));
         let mut handler = AbortOnDropHandle::new(handler);
-        task.threads().close();
 
         let abort_due = async {
-            self.overdue.cancelled().await;
+            self.abort_due.notified().await;
             // Dropping the future would not stop a thread, and would only discard its result.
-            if !task.threads().is_empty() {
+            if task.has_threads() {
                 task.threads().wait().await;
                 sleep(RUNTIME_TIMEOUT).await;
             }
@@ -115,7 +120,9 @@ impl Supervisor {
         });
 
         task.signal(Interrupt::Ended);
-        task.threads().wait().await;
+        if task.has_threads() {
+            task.threads().wait().await;
+        }
         outcome
     }
 
@@ -166,15 +173,16 @@ impl Supervisor {
         tokio::select! {
             () = async { sleep(self.grace_period(self.task.interrupted().await)).await } => {}
             () = async {
-                self.grace_revoked.cancelled().await;
+                self.grace_revoked.notified().await;
                 sleep(self.session.stop_timeout.unwrap_or(STOP_TIMEOUT_DEFAULT)).await;
             } => {}
         }
-        self.overdue.cancel();
+        self.abort_due.notify_one();
+        self.overdue.notify_one();
     }
 
     async fn report_if_stuck(&self) -> Infallible {
-        self.overdue.cancelled().await;
+        self.overdue.notified().await;
         let report = async {
             sleep(STUCK_AFTER_GRACE).await;
             self.task.workflow().wait_for_held_slot().await;

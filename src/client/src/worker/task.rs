@@ -10,7 +10,7 @@ use raftq_api::{JobId, LeaseId};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, value::RawValue};
 use tokio::sync::Notify;
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio_util::task::TaskTracker;
 
 use super::{
     Interrupt,
@@ -40,13 +40,13 @@ struct TaskState {
     grant: Grant,
     meta: Map<String, Value>,
     interrupt: OnceLock<Interrupt>,
-    interrupted: CancellationToken,
+    interrupted: Notify,
     updates: Mutex<Updates>,
     /// The updates of a replay since its latest stored step. They are new if no such step follows.
     held_updates: Mutex<Updates>,
     updated: Notify,
-    /// Blocking handlers, which outlive their futures.
-    threads: TaskTracker,
+    /// Blocking handlers, which outlive their futures. The first of them creates the tracker.
+    threads: OnceLock<TaskTracker>,
     workflow: Workflow,
 }
 
@@ -124,8 +124,12 @@ impl Task {
 
     /// Completes when the handler should stop. This method is cancel safe.
     pub async fn interrupted(&self) -> Interrupt {
-        workflow::ignore_as_pending_work(self, self.state.interrupted.cancelled()).await;
-        self.interrupt().expect("the reason is set before the token is canceled")
+        // The future receives every notification after its creation, even before its first poll.
+        let signaled = self.state.interrupted.notified();
+        if self.interrupt().is_none() {
+            workflow::ignore_as_pending_work(self, signaled).await;
+        }
+        self.interrupt().expect("the reason is set before the notification")
     }
 
     /// Returns an error if the handler should stop, for use with `?` in a loop.
@@ -171,11 +175,11 @@ impl Task {
             grant,
             meta: meta.unwrap_or_default(),
             interrupt: OnceLock::new(),
-            interrupted: CancellationToken::new(),
+            interrupted: Notify::new(),
             updates: Mutex::default(),
             held_updates: Mutex::default(),
             updated: Notify::new(),
-            threads: TaskTracker::new(),
+            threads: OnceLock::new(),
             workflow,
         };
         Self { state: Arc::new(state) }
@@ -210,7 +214,7 @@ impl Task {
     /// Asks the handler to stop. The first reason takes precedence.
     pub(super) fn signal(&self, reason: Interrupt) {
         self.state.interrupt.get_or_init(|| reason);
-        self.state.interrupted.cancel();
+        self.state.interrupted.notify_waiters();
         self.workflow().inspect(|run| run.wake_driver());
     }
 
@@ -223,7 +227,16 @@ impl Task {
     }
 
     pub(super) fn threads(&self) -> &TaskTracker {
-        &self.state.threads
+        self.state.threads.get_or_init(|| {
+            // A closed tracker still accepts threads, and its `wait` completes whenever it has none.
+            let threads = TaskTracker::new();
+            threads.close();
+            threads
+        })
+    }
+
+    pub(super) fn has_threads(&self) -> bool {
+        self.state.threads.get().is_some_and(|threads| !threads.is_empty())
     }
 
     pub(super) fn updates(&self) -> MutexGuard<'_, Updates> {
