@@ -82,11 +82,11 @@ impl Attempt {
     /// Ensures that the job is started and that enough of its lease remains.
     async fn confirm_lease(&mut self) -> Result<(), LeaseError> {
         if !self.is_started || self.lease.renewed_at.elapsed() > self.lease.duration / 2 {
-            self.lease.renew(lease::call("start")).await?;
+            Box::pin(self.lease.renew(lease::call("start"))).await?;
             self.is_started = true;
         }
         while self.lease.renewed_at.elapsed() > self.lease.duration * 2 / 3 {
-            self.lease.renew(lease::call("touch")).await?;
+            Box::pin(self.lease.renew(lease::call("touch"))).await?;
         }
         Ok(())
     }
@@ -94,24 +94,15 @@ impl Attempt {
     /// Runs the handler, and renews the lease until the handler has stopped.
     async fn supervise(&mut self, slot: &mut JobSlot) -> Result<LeaseItem, LeaseError> {
         let supervisor = Supervisor::new(Arc::clone(&self.session), self.task.clone());
-        let stopped = CancellationToken::new();
-        let handling = async {
-            let _notify = stopped.clone().drop_guard();
-            supervisor.run(slot).await
-        };
-
-        let renewing = async {
-            if let Err(error) = self.renew_until(&stopped, &supervisor).await {
-                tracing::warn!(job = self.task.id().0, %error, "cannot renew the job's lease");
-                supervisor.signal_lost_lease();
-                // A step that is finishing must still learn whether it was recorded.
-                while stopped.run_until_cancelled(self.task.workflow().wait_for_outbox()).await.is_some() {
-                    Box::pin(self.record(&supervisor)).await;
-                }
+        let mut handler = Box::pin(supervisor.run_handler());
+        let outcome = tokio::select! {
+            biased;
+            outcome = &mut handler => outcome,
+            () = supervisor.wait_for_first_event(self.lease.renewal_due()) => {
+                Box::pin(self.watch(&supervisor, handler, slot)).await?
             }
         };
 
-        let outcome = tokio::join!(handling, renewing).0?;
         if outcome.outcome.as_deref() == Some(LeaseItem::SUCCESS) {
             self.task.workflow().change(|run| run.release_abandonments());
         }
@@ -120,6 +111,33 @@ impl Attempt {
             Box::pin(self.record(&supervisor)).await;
         }
         Ok(self.conclude_workflow(outcome))
+    }
+
+    /// Takes over a handler that needs more from the worker than its start.
+    async fn watch(
+        &mut self,
+        supervisor: &Supervisor,
+        handler: impl Future<Output = LeaseItem>,
+        slot: &mut JobSlot,
+    ) -> Result<LeaseItem, LeaseError> {
+        let stopped = CancellationToken::new();
+        let handling = async {
+            let _notify = stopped.clone().drop_guard();
+            supervisor.watch(handler, slot).await
+        };
+
+        let renewing = async {
+            if let Err(error) = self.renew_until(&stopped, supervisor).await {
+                tracing::warn!(job = self.task.id().0, %error, "cannot renew the job's lease");
+                supervisor.signal_lost_lease();
+                // A step that is finishing must still learn whether it was recorded.
+                while stopped.run_until_cancelled(self.task.workflow().wait_for_outbox()).await.is_some() {
+                    Box::pin(self.record(supervisor)).await;
+                }
+            }
+        };
+
+        tokio::join!(handling, renewing).0
     }
 
     /// Returns the attempt's last call, and keeps the history if the job is likely to run again.

@@ -1,11 +1,17 @@
 //! Runs one handler, and decides when to interrupt it and when to stop waiting for it.
 
-use std::{convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    future::{pending, poll_fn},
+    sync::Arc,
+    task::Poll,
+    time::Duration,
+};
 
 use raftq_api::{LeaseItem, ReleaseCause};
 use tokio::{
     sync::Notify,
-    time::{sleep, timeout},
+    time::{Instant, sleep, sleep_until, timeout_at},
 };
 use tokio_util::task::AbortOnDropHandle;
 
@@ -28,6 +34,7 @@ const RUNTIME_TIMEOUT: Duration = Duration::from_secs(2);
 pub(super) struct Supervisor {
     session: Arc<Session>,
     task: Task,
+    started_at: Instant,
     /// Requests the touch that starts the grace period in the cluster.
     pub renewal_requested: Notify,
     /// The job was killed or might run elsewhere, so its grace period no longer applies.
@@ -42,6 +49,7 @@ impl Supervisor {
         Self {
             session,
             task,
+            started_at: Instant::now(),
             renewal_requested: Notify::new(),
             grace_revoked: Notify::new(),
             abort_due: Notify::new(),
@@ -49,16 +57,45 @@ impl Supervisor {
         }
     }
 
-    /// Returns the outcome once no code of the handler runs anymore.
-    pub async fn run(&self, slot: &mut JobSlot) -> Result<LeaseItem, LeaseError> {
-        let _running = self.session.handlers.token();
+    /// Completes at the first event that concerns [`Supervisor::watch`] or the lease's renewal. Most jobs end sooner,
+    /// and never pay for those watchers. Each watcher acts on the state that it finds, so it misses no earlier event.
+    ///
+    /// Poll this future after [`Supervisor::run_handler`] in the same task, because an interrupt does not wake it.
+    /// Until the watchers run, only that method interrupts the handler.
+    pub async fn wait_for_first_event(&self, renewal_due: Instant) {
+        let Self { session, task, .. } = self;
+        let due = task.time_limit().map_or(renewal_due, |limit| renewal_due.min(self.started_at + limit));
+        let stop_requested = async {
+            let mut stops = session.stops.subscribe();
+            let key = (task.id(), task.lease());
+            while !stops.borrow_and_update().contains_key(&key) {
+                stops.changed().await.expect("the session owns the sender");
+            }
+        };
+        tokio::select! {
+            biased;
+            () = poll_fn(|_| if task.interrupt().is_some() { Poll::Ready(()) } else { Poll::Pending }) => {}
+            () = task.workflow().wait_for_demand() => {}
+            () = task.wait_for_updates() => {}
+            () = stop_requested => {}
+            () = session.stopping.cancelled() => {}
+            () = sleep_until(due) => {}
+        }
+    }
+
+    /// Completes the future of [`Supervisor::run_handler`], while serving its workflow and enforcing its stops.
+    pub async fn watch(
+        &self,
+        handler: impl Future<Output = LeaseItem>,
+        slot: &mut JobSlot,
+    ) -> Result<LeaseItem, LeaseError> {
         let outlasts_shutdown = async {
             tokio::join!(self.relay_shutdown(), self.mark_overdue());
             sleep(RUNTIME_TIMEOUT).await;
         };
         tokio::select! {
             biased;
-            outcome = self.run_handler() => Ok(outcome),
+            outcome = handler => Ok(outcome),
             never = self.relay_stop_requests() => match never {},
             never = self.task.workflow().run_timers() => match never {},
             never = workflow::follow_waits(&self.session, &self.task) => match never {},
@@ -84,7 +121,9 @@ impl Supervisor {
         self.stop(StopRequest::Interrupt { reason: Interrupt::LeaseLost, skips_grace: true });
     }
 
-    async fn run_handler(&self) -> LeaseItem {
+    /// Returns the outcome once no code of the handler runs anymore.
+    pub async fn run_handler(&self) -> LeaseItem {
+        let _running = self.session.handlers.token();
         let task = &self.task;
         let Some(chain) = self.session.chains.get(task.kind()) else { return lease::release(ReleaseCause::Unstarted) };
         if let Err(failure) = self.load_steps().await {
@@ -140,7 +179,10 @@ impl Supervisor {
     /// therefore also expired in the cluster when the touch arrives.
     async fn enforce_time_limit(&self) -> Infallible {
         if let Some(limit) = self.task.time_limit() {
-            while timeout(limit, self.task.workflow().wait_for_time_limit_restart()).await.is_ok() {}
+            let mut start = self.started_at;
+            while timeout_at(start + limit, self.task.workflow().wait_for_time_limit_restart()).await.is_ok() {
+                start = Instant::now();
+            }
             self.task.signal(Interrupt::TimedOut);
             self.renewal_requested.notify_one();
         }

@@ -84,6 +84,14 @@ impl Workflow {
         read(&self.lock().run)
     }
 
+    /// Completes when the run needs anything from the worker's thread.
+    pub async fn wait_for_demand(&self) {
+        self.wait_until(|demand| {
+            demand.has_call || demand.follow.is_some() || demand.slot != SlotState::Held || demand.timer.is_some()
+        })
+        .await;
+    }
+
     /// Completes when a `record` call is due. This method is cancel safe.
     pub async fn wait_for_outbox(&self) {
         self.wait_until(|demand| demand.has_call).await;
