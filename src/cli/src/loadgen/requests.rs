@@ -1,7 +1,7 @@
 //! Builds the request paths and bodies for a run, and validates the responses.
 
 use raftq_api::{
-    Field, JobId, SubmitResult,
+    Field, JobId, LeaseId, LeaseItem, LeaseResult, SubmitResult,
     endpoints::{Endpoint, JobListQuery, JobListResponse, ListJobs, ShowJob, ShowStats},
 };
 use serde::Deserialize;
@@ -32,6 +32,30 @@ struct ListedJob {
     missing: bool,
 }
 
+/// The part of a claimed job that a run needs to finish it.
+#[derive(Deserialize)]
+pub struct Grant {
+    pub job: GrantedJob,
+    pub lease: Option<LeaseId>,
+}
+
+#[derive(Deserialize)]
+pub struct GrantedJob {
+    pub id: JobId,
+}
+
+#[derive(Deserialize)]
+pub struct ClaimResponse {
+    pub jobs: Vec<Grant>,
+}
+
+#[derive(Deserialize)]
+pub struct FinishResponse {
+    pub results: Vec<LeaseResult>,
+    #[serde(default)]
+    pub jobs: Vec<Grant>,
+}
+
 impl RequestFactory {
     /// Generates queue names that are unique to this run.
     pub fn random() -> Self {
@@ -43,8 +67,8 @@ impl RequestFactory {
         submission(&self.queue, batch, payload).to_string().into_bytes()
     }
 
-    pub fn claim(&self, max: u64) -> Value {
-        json!({ "worker": { "id": "bench" }, "queues": [self.queue], "max": max, "start": true })
+    pub fn claim(&self, max: u64) -> String {
+        json!({ "worker": { "id": "bench" }, "queues": [self.queue], "max": max, "start": true }).to_string()
     }
 
     /// Builds a claim that waits on an empty queue.
@@ -84,6 +108,21 @@ pub fn stats_path() -> (String, u64) {
 pub fn submission(queue: &str, count: u64, payload: usize) -> Value {
     let spec = json!({ "queue": queue, "kind": KIND, "body": "x".repeat(payload) });
     json!({ "jobs": vec![spec; count as usize] })
+}
+
+/// The body that finishes the leased jobs with success, and then makes `claim`. Building a [`Value`] for each request
+/// would take CPU time from the measured nodes.
+pub fn finish(grants: &[Grant], claim: Option<&str>) -> String {
+    let outcome = LeaseItem::SUCCESS;
+    let items = grants.iter().filter_map(|grant| {
+        let (job, lease) = (grant.job.id.0, grant.lease?.0);
+        Some(format!(r#"{{"job":{job},"lease":{lease},"do":"finish","outcome":"{outcome}","exit_code":0}}"#))
+    });
+    let items = items.collect::<Vec<_>>().join(",");
+    match claim {
+        Some(claim) => [r#"{"items":["#, items.as_str(), r#"],"claim":"#, claim, "}"].concat(),
+        None => [r#"{"items":["#, items.as_str(), "]}"].concat(),
+    }
 }
 
 /// Returns the ID of a submitted job, or the error if the job was rejected.

@@ -5,12 +5,11 @@ use std::{rc::Rc, time::Duration};
 use futures::{StreamExt, stream::FuturesUnordered};
 use nix::sys::resource::{UsageWho, getrusage};
 use raftq_api::{
-    ClaimedJob, LeaseItem, SubmitAnswer,
+    SubmitAnswer,
     endpoints::{Claim, Endpoint, SubmitJobs, UpdateLeases},
 };
 use raftq_checker::{FinishKind, JobId, Operation};
 use serde::de::DeserializeOwned;
-use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
@@ -19,7 +18,7 @@ use super::{
     error::LoadError,
     loop_client::{Destination, KeyMode, LoopClient, SendOptions},
     recorder::HistoryRecorder,
-    requests::{self, RequestFactory},
+    requests::{self, ClaimResponse, FinishResponse, Grant, RequestFactory},
     samples::{MeasurementWindow, Samples},
     stop::StopSignal,
     target::TargetCluster,
@@ -161,8 +160,9 @@ struct LoadLoop<'a> {
     run: LoadRun<'a>,
     client: LoopClient<'a>,
     batch: u64,
-    /// The body of a submission, which is the same in every round.
+    /// The bodies of a submission and a claim, which are the same in every round.
     submission: Vec<u8>,
+    claim: Rc<str>,
     samples: Samples,
     number: usize,
 }
@@ -181,6 +181,7 @@ impl<'a> LoadLoop<'a> {
             client: LoopClient::new(run.target, options, connections),
             batch,
             submission: run.requests.submission(batch, run.load.payload),
+            claim: run.requests.claim(batch).into(),
             samples: Samples::default(),
             number,
         }
@@ -210,9 +211,9 @@ impl<'a> LoadLoop<'a> {
             let began = Instant::now();
             self.submit(0).await?;
 
-            let claim = self.run.requests.claim(self.batch).to_string();
+            let claim = Rc::clone(&self.claim);
             let started_at = self.now();
-            let claimed = self.post::<Claim>(claim.as_bytes(), 0).await?;
+            let claimed: ClaimResponse = self.post(Claim::ROUTE.path, claim.as_bytes(), 0).await?;
             self.samples.granted.extend(claimed.jobs.iter().map(|granted| granted.job.id.0));
             for granted in &claimed.jobs {
                 granted.lease.inspect(|lease| self.record(granted.job.id, started_at, Operation::Grant(*lease)));
@@ -283,25 +284,15 @@ impl<'a> LoadLoop<'a> {
     }
 
     /// Finishes jobs with success. Returns the jobs that the same request claims, if any.
-    async fn finish(&mut self, grant: &[ClaimedJob], next: AfterFinish) -> Result<Vec<ClaimedJob>, LoadError> {
-        let items: Vec<_> = grant
-            .iter()
-            .filter_map(|grant| Some((grant.job.id, grant.lease?)))
-            .map(|(job, lease)| {
-                json!({ "job": job, "lease": lease, "do": "finish", "outcome": LeaseItem::SUCCESS, "exit_code": 0 })
-            })
-            .collect();
-        if items.is_empty() && next == AfterFinish::Nothing {
+    async fn finish(&mut self, grant: &[Grant], next: AfterFinish) -> Result<Vec<Grant>, LoadError> {
+        let finished = grant.iter().filter(|grant| grant.lease.is_some()).count() as u64;
+        if finished == 0 && next == AfterFinish::Nothing {
             return Ok(Vec::new());
         }
 
-        let finished = items.len() as u64;
-        let mut request = json!({ "items": items });
-        if next == AfterFinish::Claim {
-            request["claim"] = self.run.requests.claim(self.batch);
-        }
+        let request = requests::finish(grant, (next == AfterFinish::Claim).then_some(&*self.claim));
         let started_at = self.now();
-        let response = self.post::<UpdateLeases>(request.to_string().as_bytes(), finished).await?;
+        let response: FinishResponse = self.post(UpdateLeases::ROUTE.path, request.as_bytes(), finished).await?;
 
         for (grant, result) in grant.iter().zip(response.results) {
             if let Some(error) = result.error {
@@ -316,12 +307,9 @@ impl<'a> LoadLoop<'a> {
         Ok(response.jobs)
     }
 
-    async fn post<E>(&mut self, body: &[u8], jobs: u64) -> Result<E::Response, LoadError>
-    where
-        E: Endpoint<PathParameter = (), Response: DeserializeOwned>,
-    {
+    async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &[u8], jobs: u64) -> Result<T, LoadError> {
         let sent = Instant::now();
-        let response = self.client.post(E::ROUTE.path, body).await?;
+        let response = self.client.post(path, body).await?;
         self.run.downtime.record_response(Instant::now(), self.run.window);
         self.samples.record_request(self.run.window, sent, jobs);
         decode(&response)
