@@ -159,7 +159,8 @@ fn abandon(route: &impl BatchRoute, stage: &Mutex<Stage>, cause: &str) -> Client
 impl<B: BatchRoute> Sender<B> {
     async fn run(mut self) {
         while let Some(batch) = self.gather_batch().await {
-            for entry in self.send_batch(batch).await.into_iter().rev() {
+            // The request's future is large, and most of the senders that a burst starts never need one.
+            for entry in Box::pin(self.send_batch(batch)).await.into_iter().rev() {
                 enqueue(&self.route, Entry { is_isolated: true, ..entry });
             }
         }
