@@ -21,5 +21,6 @@ pub mod read_scope;
 pub mod redaction;
 pub mod retention;
 pub mod stepwise;
+mod stored_json;
 #[cfg(test)]
 pub mod testing;

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, NeedsSpec, raw_value, to_amounts};
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, NeedsSpec, to_amounts};
 use raftq_core::{
     State,
     query::stream_files,
@@ -24,6 +24,7 @@ use super::{
     step_history::{HistoryReader, describe_final_run},
     steps,
 };
+use crate::views::stored_json::stored_value;
 
 /// The part of [`raftq_api::JobParts`] that a grant needs.
 struct GrantParts {
@@ -135,11 +136,11 @@ fn job_summary(
         priority: Some(parts.job.priority().into()),
         groups: spec.groups.iter().cloned().collect(),
         needs: Some(NeedsSpec::from(parts.needs)),
-        meta: spec.meta.as_ref().and_then(raw_value),
-        checkpoint: checkpoint.as_ref().and_then(raw_value),
+        meta: spec.meta.as_ref().map(stored_value),
+        checkpoint: checkpoint.as_ref().map(stored_value),
         results: results.collect(),
         keep_output: spec.keep_output,
-        environment: environment.as_ref().and_then(raw_value),
+        environment: environment.as_ref().map(stored_value),
         resources: to_amounts(&parts.job.shape.resources),
         tenant: parts.job.shape.tenant.clone(),
         failures: parts.job.ops.get(claimed.op as usize).map(|op| op.runs().retries_used),
@@ -177,7 +178,7 @@ fn last_submitted_at(rows: &dyn RowReader, job: &Job) -> WallMs {
 fn claimed_op(rows: &dyn RowReader, claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
     let op = spec.ops.get(claimed.op as usize)?;
     let (args, body) = match &op.payload {
-        Payload::Args(args) => (raw_value(args), None),
+        Payload::Args(args) => (Some(stored_value(args)), None),
         Payload::Text(text) => (None, Some(Body::Text(text.clone()))),
         Payload::Binary(bytes) => (None, Some(Body::Binary(bytes.to_vec()))),
     };

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, sync::Arc};
 
-use raftq_api::{Field, JobParts, ResultPage, ResultRecord, raw_value};
+use raftq_api::{Field, JobParts, ResultPage, ResultRecord};
 use raftq_core::{
     query::batches::ResultMembers,
     rows::{RowReader, TypedRows, batches::read_memberships, keys},
@@ -14,7 +14,7 @@ use raftq_types::{
 };
 
 use super::{downstream_members::DownstreamMembers, page::PageBudget, read, select::latest_job};
-use crate::views::read_scope::ReadScope;
+use crate::views::{read_scope::ReadScope, stored_json::stored_value};
 
 /// The number of group members that are read at a time.
 const MEMBERS_PER_READ: usize = 256;
@@ -215,11 +215,11 @@ fn describe(rows: &dyn RowReader, mut parts: JobParts, group: Option<String>) ->
         group,
         state: Some(job.state().into()),
         status: Some(job.status().into()),
-        result: stored.and_then(|stored| raw_value(stored.result.as_ref()?)),
+        result: stored.and_then(|stored| stored.result.as_ref().map(stored_value)),
         fail_reason: parts.last_attempt().filter(|_| has_failed).and_then(|attempt| attempt.fail_reason.clone()),
         error: summary.clone(),
         summary,
         index: parts.spec.as_ref().and_then(|spec| spec.index),
-        params: parts.spec.as_ref().and_then(|spec| raw_value(spec.params.as_ref()?)),
+        params: parts.spec.as_ref().and_then(|spec| spec.params.as_ref().map(stored_value)),
     }
 }

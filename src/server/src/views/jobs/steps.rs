@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fmt, str::FromStr, sync::Arc};
 
-use raftq_api::{ChildRecord, StepPage, StepRecord, StepStatus, StepType, UndoStatus, raw_value};
+use raftq_api::{ChildRecord, StepPage, StepRecord, StepStatus, StepType, UndoStatus};
 use raftq_core::rows::{
     RowReader,
     workflow::{StepId, read_step, scan_children, scan_steps},
@@ -16,6 +16,7 @@ use raftq_types::{
 };
 
 use super::page::{PAGE_ENTRIES_MAX, PageBudget};
+use crate::views::stored_json::stored_value;
 
 /// The position of the next entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -227,11 +228,11 @@ impl<'a> PageBuilder<'a> {
             undo,
             digest: step.digest.filter(|_| !step.is_discarded),
             order: step.order,
-            result: step.result.as_ref().and_then(raw_value),
+            result: step.result.as_ref().map(stored_value),
             error: step.error,
             error_type: step.cause.error_type,
             reason: step.cause.reason,
-            data: step.cause.data.as_ref().and_then(raw_value),
+            data: step.cause.data.as_ref().map(stored_value),
             children: (step.step_type == StepType::Children).then_some(step.children),
             signal: step.signal,
             until,
@@ -272,7 +273,7 @@ fn describe_child(step: &Step, index: u32, child: Child, outcome: Option<Box<Chi
         // A step receives only final statuses, and each of those has one state.
         state: raftq_api::JobStatus::from(outcome.status).implied_state(),
         summary: raftq_api::child_error_line(&outcome).map(Into::into),
-        result: outcome.result.as_ref().and_then(raw_value),
+        result: outcome.result.as_ref().map(stored_value),
         fail_reason: outcome.fail_reason,
         error: outcome.error,
         run_ms: outcome.run_ms,
