@@ -32,9 +32,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses a period after which jobs are archived or deleted, or `never`. It needs a unit, because `90` could mean
-/// seconds or days.
+/// seconds or days, and `0` could mean at once or never.
 pub fn parse_retention(text: &str) -> Result<Option<Duration>, String> {
     match text.trim().parse::<f64>() {
+        Ok(0.0) => Err(format!("invalid period '{text}': use `never` to keep the jobs, or `0s` for no delay")),
         Ok(number) if number > 0.0 => Err(format!("invalid period '{text}': add a unit, as in {number}d or {number}s")),
         _ if text.trim() == "never" => Ok(None),
         _ => parse_duration(text).map(Some),
@@ -84,6 +85,16 @@ mod tests {
         {
             assert_eq!(parse_terms(text), Ok(Duration::from_secs(seconds)), "{text}");
         }
+    }
+
+    #[test]
+    fn parse_retention_of_zero_requires_a_unit() {
+        for text in ["0", "0.0", "-0"] {
+            let error = parse_retention(text).unwrap_err();
+            assert!(error.contains("`never`") && error.contains("`0s`"), "{error}");
+        }
+        assert_eq!(parse_retention("0s"), Ok(Some(Duration::ZERO)));
+        assert_eq!(parse_retention("never"), Ok(None));
     }
 
     #[test]

@@ -147,7 +147,7 @@ fn shorten_retention_on_terminal_counts_the_jobs_and_asks() {
     bash(&cluster, "for queue in a a b; do raftq cancel $(raftq submit -q $queue --delay 1h -- true); done");
 
     for (command, question) in [("policy", "delete 3 jobs?"), ("queue set a", "delete 2 jobs?")] {
-        let shown = declined(&cluster, &format!("{command} --delete-after 0"));
+        let shown = declined(&cluster, &format!("{command} --delete-after 0s"));
         assert!(shown.contains(question) && shown.contains("nothing was changed"), "{shown}");
     }
     assert_eq!(piped(&cluster, "list --state canceled -o id").lines().count(), 3);
