@@ -86,6 +86,10 @@ fn member_with_hung_disk_is_unhealthy_until_it_stores_entries() {
     eventually("the hung node is not ready", SETTLE, || (readiness(hung) == 503).then_some(()));
     eventually("the leader is ready", SETTLE, || (readiness(leader) == 200).then_some(()));
 
+    let transfer = raftq(&cluster, &["cluster", "transfer", &hung.id.to_string()]);
+    assert_eq!(transfer.code, 1, "{}", transfer.stderr);
+    assert!(transfer.stderr.contains(&format!("node {} cannot become the leader", hung.id)), "{}", transfer.stderr);
+
     other.kill();
     eventually("the leader is not ready", SETTLE, || (readiness(leader) == 503).then_some(()));
 

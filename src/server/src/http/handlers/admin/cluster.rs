@@ -1,12 +1,14 @@
 //! The cluster: GET /v1/cluster, POST /v1/cluster/init, members, transfer, snapshot; DELETE /v1/cluster/members/{id}
 
+use std::time::Duration;
+
 use raftq_api::{
     AddMember, AddMemberResponse, ClusterStatus, ErrorBody, InitCluster, InitClusterResponse, Nothing,
     PromoteMemberResponse, RemoveMemberResponse, SnapshotResponse, Transfer, TransferResponse,
 };
 use raftq_raft::{InsecurePolicy, LeaderInfo, MembershipError};
 use raftq_types::{access::Role, error_code::ErrorCode};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::{
     handover::{drain_pool, interrupt_pool},
@@ -28,6 +30,10 @@ use crate::{
         queues::pool_view,
     },
 };
+
+/// How long a transfer waits for its target to be healthy. A new leader may not have heard from any member yet.
+const TARGET_WAIT: Duration = Duration::from_secs(1);
+const TARGET_POLL: Duration = Duration::from_millis(50);
 
 /// Returns this node's local view. A linearizable read would fail in an unhealthy cluster, which must still be able to
 /// report status.
@@ -119,6 +125,10 @@ pub async fn remove(MemberPath(id): MemberPath, call: ApiRequest) -> JsonResult<
 /// Transfers leadership. Running jobs can finish first, within the request's remaining time.
 pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult<TransferResponse> {
     let node = &call.http.node;
+    if let Some(to) = request.to.filter(|to| *to != node.id()) {
+        require_healthy_target(&call, to).await?;
+    }
+
     // A transfer that names no other voter must not interrupt anything.
     let members = node.status().members;
     let has_target = members
@@ -145,6 +155,22 @@ pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult
         transferred => check_membership_result(&call, transferred).await?,
     };
     Ok(JsonResponse::json(&TransferResponse { interrupted, leader }))
+}
+
+/// Rejects an unhealthy voter before the transfer stops any command or pauses any write.
+async fn require_healthy_target(call: &ApiRequest, id: u64) -> Result<(), ApiError> {
+    let deadline = call.context.deadline.min(Instant::now() + TARGET_WAIT);
+    loop {
+        let target = call.http.node.status().members.into_iter().find(|member| member.id == id && member.voter);
+        let Some(member) = target.filter(|member| member.healthy == Some(false)) else { return Ok(()) };
+        if Instant::now() + TARGET_POLL >= deadline {
+            let cause =
+                if member.reachable == Some(true) { "has not stored recent entries" } else { "does not respond" };
+            let message = format!("node {id} cannot become the leader: it {cause}; see `raftq cluster status`");
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
+        sleep(TARGET_POLL).await;
+    }
 }
 
 /// Takes a snapshot on the node that receives the request. Snapshots are local to each node.
