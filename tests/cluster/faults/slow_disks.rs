@@ -92,6 +92,9 @@ fn member_with_hung_disk_is_unhealthy_until_it_stores_entries() {
 
     other.kill();
     eventually("the leader is not ready", SETTLE, || (readiness(leader) == 503).then_some(()));
+    let stuck = eventually("a verdict", SETTLE, || Some(can_stop(leader.id, "2s")).filter(|output| output.code <= 1));
+    assert_eq!(stuck.code, 1, "{}", stuck.stdout);
+    assert!(stuck.stderr.contains(&format!("node {} cannot stop", leader.id)), "{}", stuck.stderr);
 
     hung.clear_fault(Fault::HungDisk);
     cluster.heal();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use raftq_api::{ClusterStatus, LeasesRequest, StateHashView, endpoints::UpdateLeases};
+use raftq_client::ClientError;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -28,7 +29,15 @@ enum Verdict {
 
 pub async fn can_stop(context: &CliContext, id: u64) -> CliResult {
     let deadline = context.deadline();
-    let index = write_empty_entry(context).await?;
+    let index = match write_empty_entry(context).await {
+        Err(CliError::Client(
+            ClientError::NoLeader { .. } | ClientError::OutcomeUnknown { .. } | ClientError::Timeout { .. },
+        )) => {
+            let reason = "a new entry was not stored by a majority; see `raftq cluster status`, or wait with --timeout";
+            return Err(anyhow!("node {id} cannot stop: {reason}").into());
+        }
+        written => written?,
+    };
 
     let reason = loop {
         let status = collect_statuses(&context.between_polls()).await?.status;
