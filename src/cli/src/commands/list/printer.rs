@@ -71,8 +71,7 @@ impl<'a> ListPrinter<'a> {
         let output = &self.context.output;
         let is_empty = self.is_empty();
         if let Some(export) = self.export {
-            let text = export.render()?;
-            output.line(text.strip_suffix('\n').unwrap_or(&text))?;
+            export.print(|lines| output.line(lines))?;
         } else if output.is_json() {
             let prefix = if is_empty { JSON_PREFIX } else { "" };
             output.line(&format!(r#"{prefix}],"next":{}}}"#, json!(next)))?;
