@@ -234,6 +234,12 @@ fn read_whole_stream_with_gap_fails_and_names_the_way_out() {
         assert_says(&output, "the stdout of job 1 is incomplete");
     }
 
+    let last_marker = |arguments: &[&str]| {
+        let output = raftq(&cluster, arguments);
+        output.stdout.lines().rfind(|line| line.starts_with("... omitting ")).unwrap().to_owned()
+    };
+    assert_eq!(last_marker(&["logs", "1", "--tail", "2999999"]), last_marker(&["logs", "1"]));
+
     for flags in ["--head 2999999", "--tail 2999999", "--grep ^1500000$ --tail 1"] {
         let output = raftq(&cluster, &["logs", "1"].into_iter().chain(flags.split(' ')).collect::<Vec<_>>());
         assert_eq!(output.code, 1, "{flags}: {}", output.stderr);

@@ -8,7 +8,8 @@ pub fn report(context: &CliContext, job: u64, name: StreamName, missing: u64) {
     let missing = pluralize(missing, "byte");
     context.output.note(&format!(
         "the {name} of job {job} is incomplete: it lacks {missing}, which no reachable node stores; to read only its \
-         start or end, use `raftq logs {job}` with --head N or --tail N; to keep all output, submit jobs with --{name} FILE"
+         start or end, use `raftq logs {job}` with --head N or --tail N, where N lines do not reach the gap; to keep \
+         all output, submit jobs with --{name} FILE"
     ));
 }
 

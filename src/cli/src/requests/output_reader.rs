@@ -176,10 +176,11 @@ pub async fn find_last_lines(
             StreamChunk::Empty { attempt_ref, .. } => return Ok((scanned_from.unwrap_or(0), attempt.or(attempt_ref))),
         };
 
-        // Lines before a gap cannot be counted. The result lies in the gap, so that the reader reports it.
+        // Lines before a gap cannot be counted. The result is the gap's start, so that the reader reports its size.
         let end = start + bytes.len() as u64;
         if let Some(gap_end) = scanned_from.filter(|offset| *offset != end || bytes.is_empty()) {
-            return Ok((if end < gap_end { end } else { gap_end.saturating_sub(CHUNK_BYTES) }, attempt));
+            let gap_start = if end < gap_end { end } else { find_gap_start(context, stream, gap_end).await? };
+            return Ok((gap_start, attempt));
         }
 
         // The next chunk must come from the same attempt.
@@ -201,6 +202,19 @@ pub async fn find_last_lines(
         }
         scanned_from = Some(start);
     }
+}
+
+/// Returns the start of a gap that includes the whole chunk before `gap_end`. A gap can have any size, so this bisects.
+async fn find_gap_start(context: &CliContext, stream: OutputStream, gap_end: u64) -> Result<u64, CliError> {
+    let (mut low, mut high) = (0_u64, gap_end.saturating_sub(CHUNK_BYTES));
+    while low < high {
+        let middle = low.midpoint(high);
+        match Box::pin(stream.fetch(context, ByteRange::Between(middle, middle + 1))).await? {
+            StreamChunk::Empty { next: Some(next), .. } if next >= gap_end => high = middle,
+            StreamChunk::Empty { .. } | StreamChunk::Bytes { .. } => low = middle + 1,
+        }
+    }
+    Ok(high)
 }
 
 /// Like [`find_last_lines`], but counts only lines that match `pattern`. This reads the entire stream.
