@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use raftq_api::{ClusterStatus, LeasesRequest, StateHashView, endpoints::UpdateLeases};
 use raftq_client::ClientError;
+use raftq_types::error_code::ErrorCode;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -30,9 +31,7 @@ enum Verdict {
 pub async fn can_stop(context: &CliContext, id: u64) -> CliResult {
     let deadline = context.deadline();
     let index = match write_empty_entry(context).await {
-        Err(CliError::Client(
-            ClientError::NoLeader { .. } | ClientError::OutcomeUnknown { .. } | ClientError::Timeout { .. },
-        )) => {
+        Err(CliError::Client(error)) if is_stalled(&error) => {
             let reason = "a new entry was not stored by a majority; see `raftq cluster status`, or wait with --timeout";
             return Err(anyhow!("node {id} cannot stop: {reason}").into());
         }
@@ -61,6 +60,12 @@ pub async fn can_stop(context: &CliContext, id: u64) -> CliResult {
         }
     };
     Err(anyhow!("the cluster would stop without node {id}: {reason}").into())
+}
+
+/// A leader whose entries do not commit soon rejects further writes as `busy`.
+fn is_stalled(error: &ClientError) -> bool {
+    matches!(error, ClientError::NoLeader { .. } | ClientError::OutcomeUnknown { .. } | ClientError::Timeout { .. })
+        || error.code() == Some(ErrorCode::Busy.as_str())
 }
 
 /// Writes an entry that changes nothing, and returns its index.
