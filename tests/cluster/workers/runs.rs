@@ -172,9 +172,8 @@ fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
     let is_full = || cluster.status(cluster.leader())["space"] == "full";
     eventually("the watermark is noticed", SOON, || is_full().then_some(()));
     fs::write(&go, "").unwrap();
-    stays("the cluster does not record the finished command", Duration::from_secs(3), || {
-        session.status(ids[0]) == "running"
-    });
+    // The full cluster rejects the first command's outcome, unless it shares a request with the other lease's renewal.
+    stays("the other command keeps its lease", Duration::from_secs(3), || session.status(ids[1]) == "running");
 
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     fs::write(&end, "").unwrap();
