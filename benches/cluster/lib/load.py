@@ -82,7 +82,7 @@ def add_live_jobs(cluster: Cluster, count: int) -> None:
 def add_archived_jobs(cluster: Cluster, count: int) -> None:
     before = count_archived_jobs(cluster)
     bench(cluster, f"life --take-next --per-request 200 --in-flight 4 --total {count} --warm-up 0s --keep")
-    run_raftq(cluster, "autoarchive all")
+    run_raftq(cluster, "archive --state succeeded")
 
     archived = count_archived_jobs(cluster) - before
     if archived < count:
