@@ -72,6 +72,19 @@ fn cancel_workflow_stops_its_children_and_then_undoes_all_started_steps() {
 }
 
 #[test]
+fn suspend_canceled_workflow_declares_no_undo_for_children_that_never_start() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    let order = start_order(&session, json!({}));
+
+    session.verb(1, "cancel", json!({"kill": true}));
+    let pack = json!({"name": "pack", "type": "children", "jobs": [session.task(1)]});
+    session.lease_ok(order.item("suspend", json!({"steps": [pack], "undos": ["pack"]})));
+
+    assert_eq!(granted_steps(&claim_with_undos(&session), &["name"]), json!([["reserve"], ["charge"]]));
+}
+
+#[test]
 fn kill_workflow_that_returns_anyway_undoes_its_steps() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

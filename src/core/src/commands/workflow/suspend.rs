@@ -2,6 +2,8 @@
 //!
 //! No attempt is stored, so that suspensions do not evict failures from the job's history.
 
+use std::collections::BTreeSet;
+
 use raftq_types::{
     command::CancelHow,
     ids::{ClusterMs, JobId},
@@ -12,7 +14,7 @@ use raftq_types::{
 
 use super::{
     backoff, divergence, receipt,
-    record::{self, StepCall},
+    record::{self, PlannedStep, StepCall},
 };
 use crate::context::{ApplyContext, authorized_job::AuthorizedJob};
 
@@ -34,9 +36,12 @@ pub fn suspend(context: &mut ApplyContext, target: AuthorizedJob, call: StepCall
         receipt::reclaim_unreceived(context, target, receipt);
     }
 
-    let mut planned = record::plan(context, target, call)?;
-    planned.retain(|planned| !is_ending || !planned.new.action.opens_wait());
-    record::store(context, target, &planned, call)?;
+    let planned = record::plan(context, target, call)?;
+    if is_ending {
+        store_outcomes(context, target, planned, call)?;
+    } else {
+        record::store(context, target, &planned, call)?;
+    }
 
     let job = &context.state.live[&target.id()];
     let has_news = job.workflow().is_some_and(|workflow| {
@@ -80,6 +85,21 @@ pub fn resume(context: &mut ApplyContext, id: JobId) {
     if context.live_job(id).is_some_and(is_suspended) && !context.awaits_stopping_children(id) {
         context.change(AuthorizedJob::system(id), |job, _| job.resume());
     }
+}
+
+/// Stores the call of a job that is being canceled. Its new waits never start, so they have nothing to undo.
+fn store_outcomes(
+    context: &mut ApplyContext,
+    target: AuthorizedJob,
+    planned: Vec<PlannedStep>,
+    call: StepCall,
+) -> Result<(), Refusal> {
+    let (waits, outcomes): (Vec<_>, Vec<_>) = planned.into_iter().partition(|planned| planned.new.action.opens_wait());
+    let new_waits: BTreeSet<_> = waits.iter().filter(|wait| wait.old.is_none()).map(|wait| &wait.new.name).collect();
+
+    let mut history = call.history.clone();
+    history.undos.retain(|name| !new_waits.contains(name));
+    record::store(context, target, &outcomes, StepCall { history: &history, ..call })
 }
 
 /// When a suspended job runs again.
