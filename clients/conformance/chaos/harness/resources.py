@@ -14,7 +14,8 @@ NOISE = {"MiB": 16, "descriptors": 32}
 CACHE_VARIABLES = {"RAFTQ_TEST_CACHE_MB": "16"}
 #: After a large block is freed, glibc raises this threshold, and each arena then keeps megabytes of free memory. Large values
 #: reach the arenas one by one, which looks like a leak. A fixed threshold returns that memory, but not a block that is in use.
-ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(128 * 1024)}
+#: Likewise, mimalloc reuses freed pages without returning them, so each new thread of a node would keep megabytes resident.
+ALLOCATOR_VARIABLES = {"MALLOC_MMAP_THRESHOLD_": str(128 * 1024), "MIMALLOC_PURGE_DELAY": "0"}
 
 
 class ResourceMonitor:
