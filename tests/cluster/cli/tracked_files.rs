@@ -135,6 +135,7 @@ fn submit_with_a_path_that_cannot_be_checked_submits_nothing() {
         ("-g g --key k --output '*.out' -- true", "name each file"),
         ("-g g --key k --output s3://bucket/out -- true", "expected the path"),
         ("-g g --key k --output /only/on/the/worker -- true", "does not exist on this machine"),
+        ("-g g --key s --table t.csv --stdout all --output all -- true", "several commands send a stream to it"),
         ("--output out -- true", "--stdout FILE"),
         ("--file p.jsonl", "requires `--key as`"),
         ("--file p.jsonl --key as", "line 2: cannot track the input t.csv: line 1 writes to it"),
@@ -181,6 +182,19 @@ fn retry_replacing_job_keeps_the_output_of_its_first_attempt() {
     bash_ok(&cluster, &format!("! {fails_once} && touch fixed && {fails_once}"));
 
     assert_eq!(read(&cluster, "log"), "new\nnew\n");
+}
+
+#[test]
+fn retry_job_whose_streams_are_outputs_keeps_only_the_last_attempt() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "out", "old\n");
+    let submit = "raftq submit -g g --key k --wait --stdout link/out --stderr err --output out --output err \
+                  --shell 'echo data; echo summary >&2; test -e fixed'";
+
+    bash_ok(&cluster, &format!("ln -s . link && ! {submit} && touch fixed && {submit}"));
+
+    assert_eq!(read(&cluster, "out"), "data\n");
+    assert_eq!(read(&cluster, "err"), "summary\n");
 }
 
 #[test]

@@ -91,6 +91,7 @@ pub fn task(lease: u64, kind: &str, args: Value) -> Task {
         results: None,
         keep_output: false,
         replaces_stdout: false,
+        declared_outputs: Vec::new(),
         needs_ram_mb: 0,
         scheduled_at: None,
         grace_ms: None,

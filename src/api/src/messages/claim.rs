@@ -457,4 +457,8 @@ pub struct ClaimedOp {
     /// Whether the first attempt must empty the `stdout_file`, which has the output of a replaced job. Absent if false.
     #[serde(default, skip_serializing_if = "is_false")]
     pub replaces_stdout: bool,
+    /// The absolute paths of the job's declared outputs. Every attempt must empty a `stdout_file` or `stderr_file` that
+    /// is one of these files. Absent if the op has no such field.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub declared_outputs: Vec<String>,
 }

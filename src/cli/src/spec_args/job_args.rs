@@ -97,8 +97,9 @@ pub struct JobArgs {
     #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     pub(super) stdin_file: Option<String>,
     /// Append standard output to this log file on the worker, and create its directory. Every attempt appends, so write
-    /// data with `>` instead. A job that replaces the file's only writer starts it afresh. `%j` expands to the job ID,
-    /// and `%a` to the index in an array or table [default: store the output for `raftq logs`]
+    /// data with `>`, or declare the file with --output. A job that replaces the file's only writer starts it afresh.
+    /// `%j` expands to the job ID, and `%a` to the index in an array or table [default: store the output for
+    /// `raftq logs`]
     #[arg(help_heading = "Command environment", long, value_name = "FILE")]
     pub(super) stdout: Option<String>,
     /// Append standard error to this log file on the worker, with the placeholders of --stdout [default: store the

@@ -18,3 +18,11 @@ pub fn replaces_stdout(rows: &dyn RowReader, id: JobId, spec: &Spec, op: u32) ->
 
     is_first_writer && rows.read(keys::StreamFile(file, id)) == Some(INHERITED) && jobs() == [id]
 }
+
+/// Returns the outputs with which the worker must compare this op's files. Only the worker can follow links.
+pub fn declared_outputs(spec: &Spec, op: &OpSpec) -> Vec<String> {
+    match &spec.files {
+        Some(files) if op.stream_files().next().is_some() => files.outputs.iter().map(ToString::to_string).collect(),
+        _ => Vec::new(),
+    }
+}

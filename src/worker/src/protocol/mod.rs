@@ -77,6 +77,8 @@ pub struct StartRequest {
     pub stdout_file: Option<PathBuf>,
     pub empties_stdout_file: bool,
     pub stderr_file: Option<PathBuf>,
+    /// The file for either stream is emptied if it is one of these.
+    pub declared_outputs: Vec<String>,
     pub timeout_ms: Option<u64>,
     /// From TERM to KILL after a timeout, and for processes that the command leaves behind.
     pub grace_ms: u64,

@@ -44,6 +44,7 @@ pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, u
         results: actions::encode_earlier_results(&claimed.job.results),
         keep_output: claimed.job.keep_output,
         replaces_stdout: op.replaces_stdout,
+        declared_outputs: op.declared_outputs,
         needs_ram_mb: grant.needs.ram_mb,
         grace_ms: claimed.job.grace_ms,
         scheduled_at: claimed.job.scheduled_at,

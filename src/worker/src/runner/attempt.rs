@@ -435,6 +435,7 @@ fn start_message(
         stdout_file: output_file(&exec.stdout_file),
         empties_stdout_file: task.replaces_stdout && task.attempt == 1,
         stderr_file: output_file(&exec.stderr_file),
+        declared_outputs: task.declared_outputs.clone(),
         timeout_ms: exec.timeout.map(|limit| limit.as_millis() as u64),
         grace_ms: shared.grace_ms(task.grace_ms),
         max_ram_mb: exec.max_ram_mb,

@@ -138,6 +138,7 @@ mod tests {
             results: None,
             keep_output: false,
             replaces_stdout: false,
+            declared_outputs: Vec::new(),
             needs_ram_mb: 0,
             scheduled_at: None,
             grace_ms: None,

@@ -92,6 +92,8 @@ pub struct Task {
     pub keep_output: bool,
     /// Whether the file for standard output has the output of a job that this job replaces.
     pub replaces_stdout: bool,
+    /// The files that every attempt starts afresh, if they receive its standard output or error.
+    pub declared_outputs: Vec<String>,
     /// The job's memory request. A command that exceeds it is killed only if the machine runs low on memory.
     pub needs_ram_mb: u64,
     /// The job's own grace period, which replaces [`SupervisorOptions::grace_ms`].

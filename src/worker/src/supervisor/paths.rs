@@ -64,7 +64,8 @@ pub fn open_stdin(start: &StartRequest) -> Result<Option<File>, ExitKind> {
 }
 
 /// Opens the files for standard output and standard error, and creates their directories. They are opened for
-/// appending, because another attempt or another job may have written to them.
+/// appending, because another attempt or another job may have written to a log. A declared output is data, and
+/// starts empty.
 pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind> {
     let open = |field: &str, file: &Option<PathBuf>, empties: bool| {
         let Some(file) = file else { return Ok(None) };
@@ -78,7 +79,8 @@ pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind>
         if let Some(directory) = path.parent().filter(|directory| !directory.exists()) {
             std::fs::create_dir_all(directory).map_err(|error| refuse(error.to_string()))?;
         }
-        if empties && path.is_file() {
+        let is_declared = |file: &Metadata| start.declared_outputs.iter().any(|output| is_file_at(file, output));
+        if path.metadata().is_ok_and(|file| file.is_file() && (empties || is_declared(&file))) {
             File::create(&path).map_err(|error| refuse(error.to_string()))?;
         }
         File::options().append(true).create(true).open(&path).map(Some).map_err(|error| refuse(error.to_string()))
@@ -89,8 +91,11 @@ pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind>
 
 /// Whether this is one of the command's own output pipes, which the supervisor reads.
 fn is_own_output(file: &Metadata) -> bool {
-    let is_same = |own: Metadata| (own.dev(), own.ino()) == (file.dev(), file.ino());
-    ["/proc/self/fd/1", "/proc/self/fd/2"].into_iter().any(|stream| Path::new(stream).metadata().is_ok_and(is_same))
+    ["/proc/self/fd/1", "/proc/self/fd/2"].into_iter().any(|stream| is_file_at(file, stream))
+}
+
+fn is_file_at(file: &Metadata, path: &str) -> bool {
+    Path::new(path).metadata().is_ok_and(|other| (other.dev(), other.ino()) == (file.dev(), file.ino()))
 }
 
 /// Finds the program as `execvp` does, relative to the command's directory. A name with a slash is not looked up in

@@ -193,6 +193,7 @@ fn claimed_op(rows: &dyn RowReader, claimed: &ClaimGrant, spec: &Spec) -> Option
         attempts: claimed.attempts,
         timeout_ms,
         replaces_stdout,
+        declared_outputs: stream_files::declared_outputs(spec, op),
     })
 }
 

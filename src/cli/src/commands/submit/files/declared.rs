@@ -52,7 +52,7 @@ pub struct JobFiles {
     pub(super) programs: Vec<Arc<str>>,
     pub(super) inputs: Vec<Arc<str>>,
     pub(super) outputs: Vec<Arc<str>>,
-    /// The files that receive standard output and error.
+    /// The files that receive standard output and error, once for each command.
     pub(super) logs: Vec<Arc<str>>,
     pub(super) links: Arc<Links>,
 }
@@ -127,7 +127,8 @@ impl FilePlan {
         let links = Links::of(&table.template.spec);
 
         // Building the spec of every row would slow down the resubmission of a large table.
-        let varies = table.has_varying_programs() || (!files.inputs.is_empty() && table.has_log_files());
+        let declares_files = !files.inputs.is_empty() || !files.outputs.is_empty();
+        let varies = table.has_varying_programs() || (declares_files && table.has_log_files());
         let mut shared = JobFiles::default();
         if !varies {
             plan.add_commands(&mut shared, &commands_of(&table.template.spec));
@@ -170,7 +171,9 @@ impl FilePlan {
 
             let logs = command.stdout_file.iter().chain(&command.stderr_file).filter(|file| !file.contains("%j"));
             let logs = logs.filter_map(|file| expand_file_name(file, 0));
-            job.logs.extend(logs.map(|file| self.paths.resolve(directory, &file)));
+            let mut logs: Vec<Arc<str>> = logs.map(|file| self.paths.resolve(directory, &file)).collect();
+            logs.dedup();
+            job.logs.append(&mut logs);
         }
     }
 

@@ -141,6 +141,14 @@ impl FilePlan {
         writers: &Writers,
         digests: &mut Digests,
     ) -> Result<FileRecord, String> {
+        if let Some(path) = job.outputs.iter().find(|path| job.logs.contains(path) && writers.is_shared_log(path)) {
+            return Err(format!(
+                "cannot track the output {}: several commands send a stream to it, and each would empty it; give each \
+                 its own file, or do not declare a shared log as an output",
+                self.paths.show(path)
+            ));
+        }
+
         let inputs = self.read_inputs(position, job, writers, digests)?;
         let incomplete_job = row.id.filter(|_| self.changes.contains_key(&position));
         let mut record = FileRecord { inputs, outputs: job.outputs.clone(), incomplete_job };

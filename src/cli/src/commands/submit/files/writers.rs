@@ -92,6 +92,11 @@ impl<'j> Writers<'j> {
         self.outputs.0.contains_key(path) || self.logs.0.contains_key(path) || self.existing.0.contains_key(path)
     }
 
+    /// Returns whether this file receives the standard output or error of several commands.
+    pub fn is_shared_log(&self, path: &str) -> bool {
+        self.logs.0.get(path).is_some_and(|lines| lines.len() > 1)
+    }
+
     pub fn has_files_in(&self, directory: &str) -> bool {
         self.outputs.inside(directory).chain(self.logs.inside(directory)).next().is_some()
             || self.existing.inside(directory).next().is_some()
