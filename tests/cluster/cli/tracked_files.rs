@@ -61,6 +61,16 @@ fn submit_with_changed_input_or_missing_output_runs_only_that_row() {
 }
 
 #[test]
+fn submit_after_editing_a_script_outside_the_directory_runs_the_job_again() {
+    let cluster = Cluster::of_one();
+    let submit = "(mkdir -p sub && cd sub && raftq submit -g fit --key fit --wait --shell 'sh < ../fit.sh')";
+    for word in ["a", "b"] {
+        write(&cluster, "fit.sh", &format!("echo {word} >> ../runs"));
+        assert_eq!(runs(&cluster, submit), word);
+    }
+}
+
+#[test]
 fn submit_with_changed_standard_input_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -g copy --key copy --wait --stdin-file in --shell 'cat >> runs'";

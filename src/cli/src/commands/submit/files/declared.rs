@@ -22,7 +22,7 @@ use crate::{
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct FileArgs {
     /// With --key, run the job again when this file or directory has changed. Takes a table's placeholders. Repeatable
-    /// [default: only the program and its script, if they are below the current directory]
+    /// [default: the program, its script and --stdin-file]
     #[arg(
         help_heading = "Deduplication",
         long = "input",
@@ -48,7 +48,7 @@ pub struct FileArgs {
 pub struct JobFiles {
     /// `None` for a single job.
     pub(super) line: Option<u64>,
-    /// The programs and scripts below the submitting directory, which need not exist.
+    /// The programs, scripts and other files that count without being declared, which need not exist.
     pub(super) programs: Vec<Arc<str>>,
     pub(super) inputs: Vec<Arc<str>>,
     pub(super) outputs: Vec<Arc<str>>,
@@ -167,7 +167,7 @@ impl FilePlan {
             let variable = |name: &str| command.env.as_ref()?.get(name).cloned();
             let programs = programs_of(command.argv.as_deref(), command.shell.as_deref(), &variable);
             let files = programs.iter().filter(|program| program.contains('/')).chain(&command.stdin_file);
-            job.programs.extend(files.filter_map(|file| self.paths.resolve_local(directory, file)));
+            job.programs.extend(files.filter_map(|file| self.paths.resolve_user_file(directory, file)));
 
             let logs = command.stdout_file.iter().chain(&command.stderr_file).filter(|file| !file.contains("%j"));
             let logs = logs.filter_map(|file| expand_file_name(file, 0));

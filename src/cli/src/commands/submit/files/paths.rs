@@ -3,13 +3,15 @@
 use std::{
     collections::HashMap,
     io,
-    path::{Component, Path, PathBuf},
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
 /// Text that shows that a path was meant to be expanded.
 const PATTERNS: [&str; 6] = ["*", "?", "$", "{", "%j", "%a"];
 const NOT_EXPANDED: &str = "a path takes only a table's placeholders, so name each file, or their directory";
+/// Their files belong to the machine, so neither its upgrade nor a submission from another machine repeats any work.
+const SYSTEM_DIRECTORIES: [&str; 6] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin", "/dev", "/proc"];
 
 pub struct Paths {
     /// The submitting directory.
@@ -31,13 +33,11 @@ impl Paths {
         self.resolve_parent(&path).to_string_lossy().into()
     }
 
-    /// Like [`Self::resolve`], for a file that is below the submitting directory, even if only through a link.
-    pub fn resolve_local(&mut self, directory: Option<&str>, path: &str) -> Option<Arc<str>> {
+    /// Like [`Self::resolve`], but returns `None` for a file of the operating system.
+    pub fn resolve_user_file(&mut self, directory: Option<&str>, path: &str) -> Option<Arc<str>> {
         let resolved = self.resolve(directory, path);
-        let written = self.resolve_directory(&self.root.join(directory.unwrap_or_default())).join(path);
-
-        let descends = written.starts_with(&self.root) && written.components().all(|part| part != Component::ParentDir);
-        (self.root.is_absolute() && (descends || Path::new(&*resolved).starts_with(&self.root))).then_some(resolved)
+        let is_system_file = SYSTEM_DIRECTORIES.iter().any(|system| Path::new(&*resolved).starts_with(system));
+        (!is_system_file).then_some(resolved)
     }
 
     /// Returns the path for a message.
@@ -116,8 +116,13 @@ mod tests {
             let resolved = paths.resolve(directory, path);
             assert_eq!(paths.show(&resolved), "data/new/a", "{path}");
         }
-        assert!(paths.resolve_local(Some("data"), "../fit.sh").is_some());
-        assert_eq!(paths.resolve_local(None, "../fit.sh"), None);
-        assert_eq!(paths.resolve_local(None, "/bin/sh"), None);
+    }
+
+    #[test]
+    fn resolve_user_file_omits_only_system_files() {
+        let mut paths = Paths::default();
+
+        assert!(paths.resolve_user_file(None, "/usr/local/bin/fit").is_some());
+        assert_eq!(paths.resolve_user_file(None, "/bin/sh"), None);
     }
 }
