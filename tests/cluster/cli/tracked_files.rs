@@ -81,6 +81,20 @@ fn submit_with_changed_standard_input_runs_the_job_again() {
 }
 
 #[test]
+fn submit_after_editing_an_environment_file_runs_only_its_row() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s\na\nb\n");
+    write(&cluster, "a.env", "WORD=a");
+    write(&cluster, "b.env", "WORD=b");
+    let submit = "raftq submit -g fit --table t.csv --key s --wait --env-file {s}.env --shell 'echo $WORD >> runs'";
+    assert_eq!(runs(&cluster, submit), "a b");
+
+    write(&cluster, "b.env", "WORD=B");
+
+    assert_eq!(runs(&cluster, submit), "B");
+}
+
+#[test]
 fn submit_while_the_job_waits_keeps_it_despite_its_missing_output() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -q hold -g fit --key fit --output out -- true";

@@ -87,7 +87,7 @@ pub struct JobArgs {
         value_parser = parse_assignment
     )]
     pub(super) env: Vec<(String, String)>,
-    /// Read more variables from this file on the worker. The cluster stores only the path [default: none]
+    /// Read more variables from this file on the worker. The cluster does not store them [default: none]
     #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     pub(super) env_file: Option<String>,
     /// Run the command as this user, if the worker allows that user [default: the worker's configured user]

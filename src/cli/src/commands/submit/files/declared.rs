@@ -22,7 +22,7 @@ use crate::{
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct FileArgs {
     /// With --key, run the job again when this file or directory has changed. Takes a table's placeholders. Repeatable
-    /// [default: the program, its script and --stdin-file]
+    /// [default: the program, its script, --stdin-file and --env-file]
     #[arg(
         help_heading = "Deduplication",
         long = "input",
@@ -166,7 +166,8 @@ impl FilePlan {
             let directory = directory_of(command);
             let variable = |name: &str| command.env.as_ref()?.get(name).cloned();
             let programs = programs_of(command.argv.as_deref(), command.shell.as_deref(), &variable);
-            let files = programs.iter().filter(|program| program.contains('/')).chain(&command.stdin_file);
+            let programs = programs.iter().filter(|program| program.contains('/'));
+            let files = programs.chain(&command.stdin_file).chain(&command.env_file);
             job.programs.extend(files.filter_map(|file| self.paths.resolve_user_file(directory, file)));
 
             let logs = command.stdout_file.iter().chain(&command.stderr_file).filter(|file| !file.contains("%j"));
@@ -213,6 +214,7 @@ fn commands_of(spec: &Spec) -> Vec<ExecArgs> {
                     shell: $op.shell.clone(),
                     cwd: $op.cwd.clone(),
                     env: $op.env.clone(),
+                    env_file: $op.env_file.clone(),
                     stdin_file: $op.stdin_file.clone(),
                     stdout_file: $op.stdout_file.clone(),
                     stderr_file: $op.stderr_file.clone(),

@@ -34,7 +34,7 @@ impl TableJobs {
         Ok(FileArgs { inputs: fill(&files.inputs)?, outputs: fill(&files.outputs)? })
     }
 
-    /// Returns whether the rows can differ in their directory, their programs or their scripts.
+    /// Returns whether the rows can differ in their directory, or in the files that count without being declared.
     pub fn has_varying_programs(&self) -> bool {
         let spec = &self.template.spec;
         let columns = &self.table.columns;
@@ -44,7 +44,7 @@ impl TableJobs {
         };
 
         let programs = programs_of(spec.argv.as_deref(), spec.shell.as_deref(), &variable);
-        let mut files = programs.iter().chain(&spec.stdin_file);
+        let mut files = programs.iter().chain(&spec.stdin_file).chain(&spec.env_file);
         self.varying_directory.is_some() || files.any(|file| has_placeholder(file, columns))
     }
 
