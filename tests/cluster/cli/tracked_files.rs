@@ -118,6 +118,24 @@ fn submit_with_input_from_an_earlier_submission_counts_it_through_that_job() {
 }
 
 #[test]
+fn submit_with_an_added_or_removed_input_runs_the_job_again() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "source", "");
+    bash_ok(&cluster, "raftq submit -g fit --key fit --output upstream -- touch upstream");
+    let merge = "raftq submit -g all --key all -d group:fit:succeeded --wait --shell 'echo merge >> runs'";
+
+    for (inputs, expected) in [
+        ("--input source --input upstream", "merge"),
+        ("--input upstream --input source", ""),
+        ("--input upstream", "merge"),
+        ("", "merge"),
+        ("--input upstream", "merge"),
+    ] {
+        assert_eq!(runs(&cluster, &format!("{merge} {inputs}")), expected, "{inputs}");
+    }
+}
+
+#[test]
 fn submit_pipeline_with_a_missing_output_runs_everything_downstream() {
     let cluster = Cluster::of_one();
     let line = |name: &str, more: &str| {

@@ -12,7 +12,7 @@ use crate::JobId;
 #[serde(default)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 pub struct FileRecord {
-    /// A job is replaced if it has a record that lacks one of these inputs.
+    /// A job is replaced if it has a record with other inputs.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub inputs: Vec<InputVersion>,
     /// The absolute paths of the files that the job writes.

@@ -24,10 +24,10 @@ impl TrackedFiles {
 }
 
 impl Spec {
-    /// Returns whether an input is new or has changed since `earlier`. Work without a record counts as unchanged.
+    /// Returns whether an input was added, changed or removed since `earlier`. Work without a record is unchanged.
     pub fn has_changed_files(&self, earlier: &Self) -> bool {
         let Some((new, old)) = self.files.as_ref().zip(earlier.files.as_ref()) else { return false };
-        new.inputs.iter().any(|input| old.inputs.binary_search(input).is_err())
+        new.inputs != old.inputs
     }
 
     /// Identifies the files that receive the standard output or error of the job's commands.

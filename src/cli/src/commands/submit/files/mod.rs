@@ -26,6 +26,8 @@ use crate::{context::CliContext, error::CliError, output::format::pluralize};
 /// The number of files of each kind that the plan of a submission names, and that a dry run names.
 const FILES_LISTED_MAX: usize = 3;
 const DRY_RUN_FILES_LISTED_MAX: usize = 100;
+/// The digest of an input that counts through the job that writes it. Only adding or removing that input is a change.
+const UPSTREAM_DIGEST: &str = "upstream";
 
 #[derive(Default)]
 pub struct FilePlan {
@@ -87,7 +89,8 @@ impl FilePlan {
     /// Lists the tracked files.
     pub fn note(&self, purpose: Purpose) -> Option<String> {
         let limit = if purpose == Purpose::DryRun { DRY_RUN_FILES_LISTED_MAX } else { FILES_LISTED_MAX };
-        let inputs = self.records.iter().flat_map(|record| &record.inputs).map(|input| &input.path);
+        let inputs = self.records.iter().flat_map(|record| &record.inputs);
+        let inputs = inputs.filter(|input| is_compared(input)).map(|input| &input.path);
         let outputs = self.records.iter().flat_map(|record| &record.outputs);
 
         let parts = [
@@ -120,7 +123,8 @@ impl FilePlan {
             // A file that cannot be checked may have been temporary, or may exist only on the worker.
             let has_changed =
                 |input: &&InputVersion| digests.of_input(&input.path, &writers).is_ok_and(|now| now != input.digest);
-            let changed = files.inputs.iter().find(has_changed).map(|input| (&input.path, "has changed"));
+            let changed = files.inputs.iter().filter(|input| is_compared(input)).find(has_changed);
+            let changed = changed.map(|input| (&input.path, "has changed"));
             let missing = files.outputs.iter().find(|path| self.paths.output_exists(path) == Ok(false));
 
             if let Some((path, change)) = changed.or(missing.map(|path| (path, "is missing"))) {
@@ -190,6 +194,7 @@ impl FilePlan {
         for path in &job.inputs {
             if upstream.writes(path) {
                 self.upstream.push(path.clone());
+                inputs.push(InputVersion { path: path.clone(), digest: UPSTREAM_DIGEST.into() });
                 continue;
             }
             let name = self.paths.show(path);
@@ -204,7 +209,10 @@ impl FilePlan {
     }
 
     fn changed_input(&self, old: &FileRecord, new: &FileRecord) -> Option<String> {
-        let input = new.inputs.iter().find(|input| old.inputs.binary_search(input).is_err())?;
+        let Some(input) = new.inputs.iter().find(|input| old.inputs.binary_search(input).is_err()) else {
+            let removed = old.inputs.iter().find(|input| new.inputs.binary_search(input).is_err())?;
+            return Some(format!("{} is no longer an input", self.paths.show(&removed.path)));
+        };
         let is_known = old.inputs.iter().any(|other| other.path == input.path);
         Some(format!("{} {}", self.paths.show(&input.path), if is_known { "has changed" } else { "is a new input" }))
     }
@@ -217,4 +225,8 @@ impl FilePlan {
         let more = if distinct.len() > limit { " and more" } else { "" };
         (!distinct.is_empty()).then(|| format!("{} ({listed}{more})", pluralize(distinct.len() as u64, noun)))
     }
+}
+
+fn is_compared(input: &InputVersion) -> bool {
+    &*input.digest != UPSTREAM_DIGEST
 }
