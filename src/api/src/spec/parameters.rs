@@ -61,16 +61,20 @@ pub(super) fn changed_variables(env: &RawValue, patched: &RawValue) -> BTreeMap<
 /// Rejects an edit after which the job would run with other values than its `params`. `patched` is the patch's `params`.
 pub(super) fn check_edit(old: &Spec, new: &Spec, patched: Option<&RawValue>) -> Result<(), Refusal> {
     let (Some(old_params), Some(new_params)) = (&old.params, &new.params) else { return Ok(()) };
-    let (old_work, new_work) = (Work::of(old), Work::of(new));
+    let old_work = Work::of(old);
+    let new_work = Work::of(new);
     if old_work == new_work && patched.is_none() {
         return Ok(());
     }
 
-    let (old_row, new_row) = (read_row(&old_params.0), read_row(&new_params.0));
+    let old_row = read_row(&old_params.0);
+    let new_row = read_row(&new_params.0);
     let stated = patched.map(|patched| read_row(patched.get())).unwrap_or_default();
     // A text that the edit leaves alone, such as a directory, must not stand in for a value that the command has lost.
-    let (removed, added) = (old_work.texts_without(&new_work), new_work.texts_without(&old_work));
-    let (old_texts, new_texts) = (old_work.texts.join("\n"), new_work.texts.join("\n"));
+    let removed = old_work.texts_without(&new_work);
+    let added = new_work.texts_without(&old_work);
+    let old_texts = old_work.texts.join("\n");
+    let new_texts = new_work.texts.join("\n");
     let mut uses = BTreeMap::<&str, usize>::new();
 
     for (name, value) in &new_row {

@@ -206,7 +206,8 @@ pub async fn find_last_lines(
 
 /// Returns the start of a gap that includes the whole chunk before `gap_end`. A gap can have any size, so this bisects.
 async fn find_gap_start(context: &CliContext, stream: OutputStream, gap_end: u64) -> Result<u64, CliError> {
-    let (mut low, mut high) = (0_u64, gap_end.saturating_sub(CHUNK_BYTES));
+    let mut low = 0_u64;
+    let mut high = gap_end.saturating_sub(CHUNK_BYTES);
     while low < high {
         let middle = low.midpoint(high);
         match Box::pin(stream.fetch(context, ByteRange::Between(middle, middle + 1))).await? {
