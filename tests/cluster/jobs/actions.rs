@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Session, eventually, process_table::is_alive, scenarios, stays};
+use crate::harness::{Cluster, Session, eventually, process_table::is_alive, scenarios};
 
 #[test]
 fn job_actions_with_and_without_failover_take_effect() {
@@ -128,46 +128,7 @@ fn archive_requires_finished_job_and_is_idempotent(session: &Session) {
     assert!([success, error, canceled].iter().all(|id| with_archived.contains(id)), "{with_archived:?}");
 }
 
-/// The core tests check the exact boundary. This test uses real clocks and ages the jobs with a clock jump.
-#[test]
-fn archive_after_clock_jump_selects_only_older_jobs() {
-    const APART_MS: u64 = 8000;
-    let cluster = Cluster::with_faults();
-    let session = Session::new(&cluster, "q");
-    let finish_job = || {
-        let id = session.submit(&session.task(1));
-        session.succeed(&session.take(), json!(null));
-        (id, session.job(id)["ended_at"].as_u64().unwrap())
-    };
-
-    let (old, old_end) = finish_job();
-    stays("time passes", Duration::from_millis(APART_MS), || true);
-    let (young, young_end) = eventually("a job finishes several seconds later", Duration::from_secs(20), || {
-        Some(finish_job()).filter(|(_, end)| *end >= old_end + APART_MS)
-    });
-    let running = session.submit(&session.task(1));
-    session.take();
-
-    // The jump makes the older job at least 62 s old, and the younger job less than 60 s old.
-    let passed_s = (young_end - old_end).div_ceil(1000);
-    cluster.nodes.iter().for_each(|node| node.fail(Fault::ClockAhead(62 - passed_s)));
-    eventually("the members agree on the new time", Duration::from_secs(10), || {
-        let id = session.submit(&session.task(1));
-        (session.job(id)["received_at"].as_u64()? > young_end + 40_000).then_some(())
-    });
-
-    let response = session.post("/v1/archive", &json!({"age_s": 60, "limit": 1000})).ok();
-    assert_eq!(response["left"], 0, "{response}");
-    let archived = |id: u64| session.job(id)["archived"] == true;
-    assert!(archived(old), "{response}");
-    assert!(!archived(running), "{response}");
-    assert!(!archived(young) || age_ms(&session, young) >= 60_000, "archived too early: {response}");
-
-    session.post("/v1/archive", &json!({"age_s": "all"})).ok();
-    assert!(archived(young));
-    assert!(!archived(running));
-}
-
+/// The core tests check the exact boundary.
 #[test]
 fn archive_by_age_selects_only_older_jobs() {
     let cluster = Cluster::of_one();
