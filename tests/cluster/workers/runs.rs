@@ -1,7 +1,7 @@
 //! Tests of running commands during other failures: a full disk, a stalled leader, or a signal to all processes. The
 //! pool and remote workers must behave identically.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fs, time::Duration};
 
 use nix::{
     sys::signal::{Signal, kill},
@@ -9,7 +9,7 @@ use nix::{
 };
 use serde_json::{Value, json};
 
-use crate::harness::{BINARY, Cluster, Fault, Process, Session, eventually, stays};
+use crate::harness::{BINARY, Cluster, Fault, Process, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(30);
 
@@ -156,32 +156,30 @@ fn stalls_of_a_busy_leader_fail_no_job() {
     assert_eq!(session.status(ids[ids.len() - 1]), "success");
 }
 
+/// A full cluster accepts an outcome that shares a request with the renewal of another job, so the worker has only one.
 #[test]
-fn worker_keeps_commands_running_while_cluster_is_out_of_space() {
+fn worker_keeps_rejected_outcome_until_cluster_has_space() {
     const FULL: Fault = Fault::LowSpace(64 << 20);
     let cluster = Cluster::with_faults();
     let session = Session::new(&cluster, "q");
-    let [go, end] = ["go", "end"].map(|name| cluster.directory().join(name));
-    let until = |file: &Path| format!("until test -e {}; do sleep 0.05; done", file.display());
-    let specs = [until(&go), until(&end)].map(|line| json!({"queue": "remote", "shell": line}));
-    let ids = session.submit_each(&specs);
-    let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "3"]);
-    ids.iter().for_each(|id| drop(session.wait_status(*id, "running")));
+    let go = cluster.directory().join("go");
+    let line = format!("until test -e {}; do sleep 0.05; done", go.display());
+    let id = session.submit(&json!({"queue": "remote", "shell": line}));
+    let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
+    session.wait_status(id, "running");
 
     cluster.nodes.iter().for_each(|node| node.fail(FULL));
     let is_full = || cluster.status(cluster.leader())["space"] == "full";
     eventually("the watermark is noticed", SOON, || is_full().then_some(()));
     fs::write(&go, "").unwrap();
-    // The full cluster rejects the first command's outcome, unless it shares a request with the other lease's renewal.
-    stays("the other command keeps its lease", Duration::from_secs(3), || session.status(ids[1]) == "running");
+    let log = || fs::read_to_string(cluster.directory().join("worker.log")).unwrap_or_default();
+    eventually("the outcome is rejected", SOON, || log().contains("too little disk space").then_some(()));
+    assert_eq!(session.status(id), "running");
 
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
-    fs::write(&end, "").unwrap();
-    for id in ids {
-        let job = session.wait_status(id, "success");
-        assert_eq!(job["attempts"], 1, "{job}");
-        assert_eq!(job["lost"], 0, "{job}");
-    }
+    let job = session.wait_status(id, "success");
+    assert_eq!(job["attempts"], 1, "{job}");
+    assert_eq!(job["lost"], 0, "{job}");
     assert_eq!(worker.end_with(Signal::SIGTERM, SOON), Some(0), "the worker is still running");
 }
 
