@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::json;
 
-use crate::harness::{BINARY, Call, Cluster, Node, Process, SETTLE, Session, SmallDisk, eventually, stays};
+use crate::harness::{BINARY, Call, Cluster, Node, Process, SETTLE, Session, SmallDisk, eventually};
 
 /// Their total size is just above the 64 MiB that the log retains.
 const JOBS: u64 = 80;
@@ -12,8 +12,6 @@ const JOB_BYTES: u64 = 900_000;
 const STATE_BYTES: u64 = JOBS * JOB_BYTES;
 const ENOUGH: u64 = STATE_BYTES * 13 / 10;
 const TOO_LITTLE: u64 = STATE_BYTES / 2;
-/// Long enough for several attempts of a leader that does not back off.
-const WATCH: Duration = Duration::from_secs(2);
 const CATCH_UP: Duration = Duration::from_secs(120);
 
 /// Returns a cluster whose node 3 is stopped, needs a snapshot, and has a small disk.
@@ -65,9 +63,11 @@ fn wait_for_all_jobs(cluster: &Cluster, node: &Node) {
     });
 }
 
+/// Call this once the leader has reported the shortage, which it checks before a transfer.
 #[track_caller]
-fn stays_up_without_a_transfer(node: &Node, disk: &SmallDisk) {
-    stays("the node runs with its old state", WATCH, || node.exited().is_none() && stores(disk) == [1]);
+fn assert_runs_with_old_state(node: &Node, disk: &SmallDisk) {
+    assert_eq!(node.exited(), None);
+    assert_eq!(stores(disk), vec![1]);
 }
 
 /// Suspends the node in the middle of a transfer.
@@ -86,7 +86,7 @@ fn catch_up_on_small_disk_survives_shortage_and_crash() {
     disk.set_free(TOO_LITTLE);
     node.start();
     wait_for_remark(&cluster, "node 3 cannot catch up: a snapshot needs");
-    stays_up_without_a_transfer(node, &disk);
+    assert_runs_with_old_state(node, &disk);
 
     disk.set_free(ENOUGH);
     pause_during_transfer(node, &disk);
@@ -173,7 +173,7 @@ fn add_node_with_small_disk_reports_cause_until_jobs_are_deleted() {
     disk.set_free(STATE_BYTES * 3 / 4);
     start();
     assert_eq!([add_fails(), add_fails()], [2, 2], "it waits as a learner");
-    stays_up_without_a_transfer(node, &disk);
+    assert_runs_with_old_state(node, &disk);
 
     // The leader's files still contain the deleted jobs.
     let leader = cluster.client_of(cluster.node(1));

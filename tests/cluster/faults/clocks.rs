@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, Session, eventually, jobs::scheduled_times, stays};
+use crate::harness::{Cluster, Process, Session, eventually, jobs::scheduled_times};
 
 const SOON: Duration = Duration::from_secs(30);
 const HOUR_MS: i64 = 3_600_000;
@@ -82,7 +82,10 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     let later = at(in_half_an_hour);
     let at_once = at(0);
     assert_ne!(session.status(at_once), "delayed");
-    stays("it is held", Duration::from_secs(3), || session.status(later) == "delayed");
+    // The tick that ends this delay would also release the timed job.
+    let barrier = session.submit(&session.task_with(1, json!({"delay_ms": 1})));
+    session.wait_status(barrier, "queued");
+    assert_eq!(session.status(later), "delayed");
 
     let logged = |line: &str, part: &str| {
         let words: Vec<&str> = line.split(' ').collect();

@@ -12,7 +12,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Grant, Node, Oracle, Session, eventually, stays};
+use crate::harness::{Call, Client, Cluster, Grant, Node, Oracle, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -264,7 +264,7 @@ fn promise_10_leases_and_delays_never_expire_early() {
 
     // The stall and the failover both happen before the lease and the delay expire.
     cluster.nodes.iter().for_each(Node::pause);
-    stays("nobody runs", Duration::from_millis(800), || true);
+    thread::sleep(Duration::from_millis(800));
     cluster.nodes.iter().for_each(Node::resume);
     cluster.leader().kill();
     let mut fired = BTreeMap::new();

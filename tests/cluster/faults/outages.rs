@@ -130,9 +130,11 @@ fn low_space_on_majority_rejects_writes_until_space_is_freed() {
     };
 
     cluster.nodes[0].fail(LOW);
-    stays("one small disk refuses nobody", Duration::from_secs(2), || {
-        session.post("/v1/jobs", &session.task(1)).status == 200
+    eventually("the leader knows of the first small disk", SOON, || {
+        (cluster.status(cluster.leader())["members"][0]["disk_free_mb"] == 256).then_some(())
     });
+    session.post("/v1/jobs", &session.task(1)).ok();
+
     cluster.nodes[1].fail(LOW);
     let refused = refusal(&|| session.post("/v1/jobs", &session.task(1)).body);
     let message = refused["error"]["message"].as_str().unwrap();

@@ -4,7 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Process, Session, eventually, process_table::is_alive, scenario, stays};
+use crate::harness::{Cluster, Fault, Process, Session, eventually, process_table::is_alive, scenario};
 
 const EVERY_VERB: [&str; 5] = ["start", "touch", "finish", "release", "bury"];
 
@@ -198,9 +198,10 @@ fn worker_stopped_past_its_lease_kills_its_command() {
     assert_eq!(grant.job, id);
     worker.resume();
     eventually("the command is dead", Duration::from_secs(10), || (!is_alive(&pid)).then_some(()));
-    stays("the report of the late worker changes nothing", Duration::from_millis(500), || {
-        session.status(id) == "running"
-    });
+    // A worker sends its remaining reports before it exits.
+    worker.terminate();
+    worker.ended(Duration::from_secs(30));
+    assert_eq!(session.status(id), "running");
     session.succeed(&grant, json!(null));
     assert_eq!(session.job(id)["lost"], 1);
 }
@@ -234,7 +235,9 @@ fn commands_of_frozen_leader_are_killed_before_rerun() {
     assert_eq!(done["lost"], 1, "{done}");
     assert_eq!(lines(&cluster.directory().join("overlap")), Vec::<String>::new(), "two runs overlapped");
     cluster.settle();
-    stays("the old leader changes nothing", Duration::from_secs(1), || session.status(id) == "success");
+    // Once the old leader has caught up, it can propose nothing in its own term.
+    cluster.wait_for_equal_hashes(Duration::from_secs(30));
+    assert_eq!(session.status(id), "success");
     assert_eq!(lines(&cluster.directory().join("leases")).len(), 2);
 }
 

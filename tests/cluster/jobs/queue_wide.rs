@@ -136,7 +136,10 @@ fn wait_returns_when_job_changes() {
         thread::scope(|scope| {
             let client = cluster.client_of(node);
             let waiting = scope.spawn(move || client.call(call.within(Duration::from_secs(15))).ok());
-            stays("the wait waits", Duration::from_millis(200), || !waiting.is_finished());
+            eventually("the wait is registered", Duration::from_secs(30), || {
+                let has_waiter = |member| metric_or_zero(&cluster, member, "raftq_waiting_for_jobs") > 0;
+                cluster.nodes.iter().any(has_waiter).then_some(())
+            });
             session.verb(id, "priority", json!({"priority": node.id}));
             let changed = waiting.join().unwrap();
             assert_eq!(changed["job"]["priority"], node.id, "{changed}");

@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use ureq::http::Method;
 
-use crate::harness::{Call, Cluster, Process, Session, bash, bash_ok, eventually, jobs::scheduled_times, stays};
+use crate::harness::{Call, Cluster, Process, Session, bash, bash_ok, eventually, jobs::scheduled_times};
 
 const SOON: Duration = Duration::from_secs(30);
 const EVERY_MS: u64 = 1_000;
@@ -71,7 +71,10 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
         (cluster.leader().id == skewed.id).then_some(())
     });
     let submitted_before = submitted();
-    stays("no slot is taken", Duration::from_secs(3), || submitted() == submitted_before);
+    // Delays use the cluster's clock, so this one ends under the same leader after two more runs were due.
+    let barrier = session.submit(&session.task_with(1, json!({"queue": "barrier", "delay_ms": 2 * EVERY_MS})));
+    session.wait_status(barrier, "queued");
+    assert_eq!(submitted(), submitted_before);
     skewed.kill();
     eventually("slots are taken again", SOON, || (submitted() > submitted_before).then_some(()));
     assert!(scheduled_times(&session, "tick").is_sorted(), "none of them is a year ahead");

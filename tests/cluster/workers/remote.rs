@@ -132,8 +132,11 @@ fn failover_loses_no_job_of_remote_worker() {
     eventually("the command runs", Duration::from_secs(20), || (lines() == 1).then_some(()));
 
     cluster.kill_leader();
-    // This wait outlasts the lease, so the worker must renew the lease with the new leader.
-    stays("the job is held", Duration::from_secs(5), || session.status(id) == "running");
+    // A later lease of the same length expires, so the worker must have renewed its own with the new leader.
+    let barrier = session.submit(&session.task(1));
+    assert_eq!(session.claim_with(json!({"start": true, "lease_ms": 4_000})).len(), 1);
+    session.wait_status(barrier, "queued");
+    assert_eq!(session.status(id), "running");
 
     fs::write(&go, "").unwrap();
     let job = session.wait_status(id, "success");
@@ -173,16 +176,16 @@ fn worker_never_exceeds_its_resources() {
     let needs = |needs: Value| command(&session, "sleep 300", json!({"needs": needs}));
     let first = needs(json!({"cores": 0.6}));
     let second = needs(json!({"cores": 0.6}));
-    let small = needs(json!({"cores": 0.4}));
     let large = needs(json!({"ram_mb": 1001}));
+    let small = needs(json!({"cores": 0.4}));
 
     let arguments = ["worker", "--queue", "remote", "--slots", "4", "--cores", "1", "--ram", "1000M"];
     let _worker = Process::start(&cluster, "worker", &arguments);
     session.wait_status(first, "running");
     session.wait_status(small, "running");
-    stays("there is no room for more", Duration::from_secs(1), || {
-        [second, large].iter().all(|id| session.status(*id) == "queued")
-    });
+    // Claims take jobs in order, so the claim of the last job has skipped these two.
+    assert_eq!(session.status(second), "queued");
+    assert_eq!(session.status(large), "queued");
 
     session.verb(first, "cancel", json!({"kill": true}));
     session.wait_status(second, "running");

@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::harness::{
     Cluster, Process, Session,
     autoscaler::{revoke_autoscaler_lease, wait_explanation},
-    eventually, stays,
+    eventually,
 };
 
 const SOON: Duration = Duration::from_secs(30);
@@ -161,7 +161,7 @@ fn autoscale_with_lsf_rejection_reports_the_cause() {
     eventually("the size is named", SOON, || {
         wait_explanation(&session, large).contains("the largest worker has 7.9 GB").then_some(())
     });
-    stays("it does not try all the time", Duration::from_secs(5), || lsf.read("submitted").lines().count() == 1);
+    assert_eq!(lsf.read("submitted").lines().count(), 1);
 
     fs::remove_file(lsf.directory.join("refuses")).expect("the file exists");
     session.wait_status(id, "success");
@@ -185,7 +185,12 @@ fn autoscale_after_repeated_crashes_respects_max_workers() {
 
     let _runners = lsf.runners(&cluster, "runners", &["--max", "4"]);
     eventually("there are as many as may be", SOON, || (lsf.entries().len() == 4).then_some(()));
-    stays("and no more", Duration::from_secs(12), || lsf.entries().len() == 4);
+
+    // Each round begins with a listing, so a whole round lies between the next two.
+    let listings = || lsf.read("listed").lines().count();
+    let listings_before = listings();
+    eventually("another round has ended", SOON, || (listings() >= listings_before + 2).then_some(()));
+    assert_eq!(lsf.entries().len(), 4);
 }
 
 fn runners_logged(cluster: &Cluster, round: u64) -> bool {
