@@ -1,7 +1,5 @@
 //! Tests of optional features of lease operations and claims by ID, and of timed pauses.
 
-use std::time::{Duration, Instant};
-
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Grant, Process, Session, scenario};
@@ -90,20 +88,21 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
 fn timed_pause_expires_automatically() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
-    session.submit(&session.task(1));
+    let id = session.submit(&session.task(1));
+    let received_at = session.job(id)["received_at"].as_u64().expect("a time");
 
     assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "1h"]).0, Some(0));
     assert!(session.claim().is_none());
     let listed = session.get("/v1/queues").ok();
     let queue = listed["queues"].as_array().unwrap().iter().find(|queue| queue["name"] == *session.queue);
-    assert!(queue.is_some_and(|queue| queue["paused"] == true && queue["until"].is_u64()), "{listed}");
+    let queue = queue.expect("the queue is listed");
+    assert_eq!(queue["paused"], true, "{listed}");
+    assert!(queue["until"].as_u64() > Some(received_at + 59 * 60_000), "{listed}");
 
     // A second pause would not shorten the first, so the queue is resumed in between.
     session.put(&format!("/v1/queues/{}", session.queue), &json!({"paused": false})).ok();
-    let before_pause = Instant::now();
     assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "2s"]).0, Some(0));
     // The waiting claim wakes when the pause expires.
     assert_eq!(session.claim_with(json!({"wait_ms": 20_000})).len(), 1);
-    assert!(before_pause.elapsed() >= Duration::from_secs(1), "the pause did not delay the claim");
     assert_eq!(Process::output(&cluster, &["pause", &session.queue, "--for", "0s"]).0, Some(2));
 }

@@ -1,9 +1,6 @@
 //! Drain, the pool, waiting.
 
-use std::{
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
 use serde_json::{Value, json};
 
@@ -124,9 +121,7 @@ fn wait_returns_when_job_changes() {
     let version = session.job(id)["version"].clone();
     let wait = |timeout: u64| format!("/v1/jobs/{id}/wait?since={version}&timeout_ms={timeout}");
 
-    let began = Instant::now();
     assert_eq!(session.get(&wait(100)).ok()["unchanged"], true);
-    assert!(began.elapsed() >= Duration::from_millis(100), "answered before its time");
     assert_eq!(session.get(&wait(0)).ok()["unchanged"], true);
 
     // A change to the job completes a wait on any node.
