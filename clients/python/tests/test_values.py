@@ -196,6 +196,9 @@ def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: A
         (Annotated[Optional[UUID], "documentation"], ID),
         (Union[str, date, datetime], NOON),
         (Union[Cat, Fish], Fish("Bubbles")),
+        (Box[list[Union[int, float]]], Box([2, 2.0, 1e300])),
+        (list[Union[int, float, Decimal]], [2, 0.1, 2.0, Decimal(2)]),
+        (list[Union[Decimal, timedelta]], [Decimal(2), timedelta(seconds=2)]),
     ],
     ids=lambda value: type(value).__name__,
 )
@@ -269,6 +272,28 @@ def test_value_that_needs_no_rebuilding_travels_unmarked(
     assert pending.job.fields["args"] == {"function": "echo", "args": [received], "kwargs": {}}
 
 
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (list[float], [2, 2**62 + 1]),
+        (list[Union[float, Decimal]], [2, Decimal(2)]),
+        (list[Union[Decimal, str]], ["2", "nan", Decimal(2)]),
+        (list[Union[Path, str]], ["a", Path("a")]),
+        (list[Union[timedelta, float]], [2.0, timedelta(seconds=2)]),
+        (Union[list[int], list[float]], [2.0]),
+        (Union[Decimal, dict[str, str]], {"$raftq": "plain", "value": "by the user"}),
+    ],
+)
+def test_json_value_in_typed_value_keeps_its_type(client: raftq.Client, annotation: Any, value: Any) -> None:
+    box: Any = Box
+    assert repr(echo_of(client, box[annotation], []).delay(Box(value)).get()) == repr(Box(value))
+
+
+def test_plain_kind_rejects_text_that_its_union_would_convert(client: raftq.Client) -> None:
+    with pytest.raises(TypeError, match="this str would be rebuilt as Decimal"):
+        echo_of(client, Union[Decimal, str], [], kind="charge").delay("2")
+
+
 @pytest.mark.parametrize("value", [Price(12.5), User(userName="ann")])
 def test_constructor_does_not_run_again(client: raftq.Client, value: object) -> None:
     assert echo_of(client, type(value), []).delay(value).get() == value
@@ -295,6 +320,7 @@ def test_plain_kind_rejects_value_that_its_constructor_would_change(client: raft
         (Line, {"args": [{"price": "1", "removed": 0}], "typed": [0]}, Line(Decimal(1))),
         (User, {"args": [{}], "typed": [0]}, User(userName="nobody")),
         (dict[int, int], {"args": [{"7": 3}]}, {"7": 3}),
+        (Union[Decimal, str], {"args": ["2"], "typed": [0]}, Decimal(2)),
     ],
 )
 def test_queued_call_decodes(client: raftq.Client, annotation: Any, stored: dict[str, Any], expected: object) -> None:

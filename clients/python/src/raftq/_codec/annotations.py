@@ -15,11 +15,12 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 
 from .._introspection import own_annotations
-from .base import SCALARS, Converter, Unresolved, Untyped, enumeration, file_path, literal
-from .containers import Deferred, Dictionary, FixedTuple, Items, Nullable, OneOf
+from .base import SCALARS, Converter, Float, Unresolved, Untyped, enumeration, file_path, literal
+from .containers import Deferred, Dictionary, FixedTuple, Items, Nullable
 from .models import Model
 from .parts import is_model
 from .records import Dataclass, Field, Record
+from .unions import OneOf
 
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 #: These qualifiers are matched by name, because `typing_extensions` has its own versions.
@@ -43,8 +44,8 @@ GENERAL = (int, float, str, list, dict)
 class Scope(NamedTuple):
     """What an annotation inherits from the annotations around it."""
 
-    #: Whether dataclasses are built with their constructors; see `Dataclass`.
-    constructs: bool = False
+    #: Whether other languages share the values, which therefore have only their conventional JSON forms.
+    is_plain_kind: bool = False
     #: The converters that replace the type variables of a generic class or alias.
     variables: Mapping[Any, Converter] = {}
 
@@ -83,7 +84,8 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
 
     if origin in UNIONS:
         members = sorted((argument for argument in arguments if argument is not type(None)), key=_generality)
-        union = select(members[0]) if len(members) == 1 else OneOf(sorted(map(select, members), key=_is_untyped))
+        converters = sorted(map(select, members), key=_is_untyped)
+        union = converters[0] if len(members) == 1 else OneOf(converters, can_mark=not scope.is_plain_kind)
         return union if len(members) == len(arguments) else Nullable(union)
     if _name_of(origin) == "Literal" and origin.__module__.startswith("typing"):
         return literal(arguments)
@@ -109,6 +111,8 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
 def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: PLR0911
     if kind in SCALARS:
         return SCALARS[kind]
+    if kind is float:
+        return Float(is_plain_kind=scope.is_plain_kind)
     if issubclass(kind, PurePath):
         return file_path(kind)
     if issubclass(kind, enum.Enum):
@@ -116,7 +120,7 @@ def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: PLR0911
     if is_model(kind):
         return Model(kind)
     if hasattr(kind, "__dataclass_fields__"):
-        return Dataclass(kind, lambda: _dataclass_fields(kind, scope), constructs=scope.constructs)
+        return Dataclass(kind, lambda: _dataclass_fields(kind, scope), constructs=scope.is_plain_kind)
     if hasattr(kind, "__required_keys__"):
         return Record(kind, lambda: _typed_dict_fields(kind, scope))
     if issubclass(kind, tuple) and hasattr(kind, "_fields"):

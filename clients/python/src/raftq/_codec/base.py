@@ -166,10 +166,13 @@ class Scalar(Converter):
 
 
 class Float(Scalar):
-    """Has a shortcut, because numbers are too common to read each one back."""
+    """Has a shortcut, because numbers are too common to read each one back.
 
-    def __init__(self) -> None:
-        super().__init__("float", _number, lambda data: float(_number(data)))
+    An `int` is a valid `float`, and stays an `int`. The exception is a plain kind, because other languages write 2.0 as 2.
+    """
+
+    def __init__(self, *, is_plain_kind: bool) -> None:
+        super().__init__("float", _number, (lambda data: float(_number(data))) if is_plain_kind else _number)
 
     def encode(self, value: Any, encoding: Encoding) -> Any:
         if type(value) is float and math.isfinite(value):
@@ -260,7 +263,6 @@ SCALARS: dict[Any, Scalar] = {
     str: _plain("str", str),
     bytes: Scalar("bytes", _write_bytes, _read_bytes, bytes),
     int: Scalar("int", lambda value: _only(value, int, but=bool), _read_int, int),
-    float: Float(),
     decimal.Decimal: Scalar(
         "Decimal",
         lambda value: str(_only(value, decimal.Decimal, int, but=bool)),

@@ -1,4 +1,4 @@
-"""The converters for collections and unions."""
+"""The converters for collections, optional values and aliases."""
 
 from __future__ import annotations
 
@@ -10,8 +10,6 @@ from contextlib import suppress
 from typing import Any
 
 from .base import Converter, Encoding, Mismatch, at
-from .parts import difference
-from .records import Record
 
 
 class Items(Converter):
@@ -112,46 +110,6 @@ class Dictionary(Converter):
             with suppress(ValueError):
                 return self._key.decode(json.loads(text))
             raise
-
-
-class OneOf(Converter):
-    """A union. JSON has no type tags, so decoding selects the first member that accepts the data."""
-
-    def __init__(self, members: Sequence[Converter]) -> None:
-        self._members = members
-
-    def encode(self, value: Any, encoding: Encoding) -> Any:
-        member, data = _first(self._members, lambda member: member.encode(value, encoding))
-        if member is not self._by_fit(data)[0]:
-            chosen, rebuilt = self._decode(data)
-            if chosen is not member and difference(value, rebuilt) is not None:
-                raise Mismatch(
-                    f"this {type(value).__name__} would be rebuilt as {type(rebuilt).__name__}, because the members of the union "
-                    "look alike in JSON; give each class a `Literal` field"
-                )
-        return data
-
-    def decode(self, data: Any) -> Any:
-        return self._decode(data)[1]
-
-    def _decode(self, data: Any) -> tuple[Converter, Any]:
-        return _first(self._by_fit(data), lambda member: member.decode(data))
-
-    def _by_fit(self, data: Any) -> Sequence[Converter]:
-        """Prefers the classes that have all of an object's fields."""
-        if not isinstance(data, dict):
-            return self._members
-        return sorted(self._members, key=lambda member: isinstance(member, Record) and not data.keys() <= member.fields.keys())
-
-
-def _first(members: Sequence[Converter], convert: Callable[[Converter], Any]) -> tuple[Converter, Any]:
-    problems = []
-    for member in members:
-        try:
-            return member, convert(member)
-        except Mismatch as error:
-            problems.append(str(error))
-    raise Mismatch("; or ".join(problems))
 
 
 class Nullable(Converter):

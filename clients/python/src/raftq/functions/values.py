@@ -150,7 +150,7 @@ class FunctionValues:
             parameter = self._signature.parameters.get(name)
             declared = self._signature.return_annotation if slot is RESULT else Parameter.empty
             annotation = parameter.annotation if parameter else declared
-            self._converters[name, is_plain_kind] = converter_for(annotation, self._namespace, Scope(constructs=is_plain_kind))
+            self._converters[name, is_plain_kind] = converter_for(annotation, self._namespace, Scope(is_plain_kind))
         return self._converters[name, is_plain_kind]
 
     def _describe(self, slot: Slot) -> str:
