@@ -13,6 +13,7 @@ from decimal import Decimal
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Generic, Literal, NamedTuple, NewType, Optional, TypedDict, TypeVar, Union
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import pydantic
 import pytest
@@ -26,6 +27,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 ID = UUID(int=7)
 NOON = datetime(2026, 1, 2, 12, 0, 0, 500, timezone(timedelta(hours=2)))
+BERLIN = ZoneInfo("Europe/Berlin")
 UserId = NewType("UserId", UUID)
 
 
@@ -219,6 +221,7 @@ def test_value_makes_round_trip(client: raftq.Client, annotation: Any, value: An
         (Order, Order(ID, [Line(1.5)]), r"lines\[0\].price: expected Decimal, not float"),  # type: ignore[arg-type]
         (Order, RushOrder(ID, []), "expected Order, not RushOrder"),
         (date, NOON, "expected date, not datetime"),
+        (time, time(9, tzinfo=BERLIN), "would lose the time zone Europe/Berlin"),
         (Union[Cat, Dog], Dog("Rex"), "this Dog would be rebuilt as Cat"),
         (Login, Login(password=pydantic.SecretStr("swordfish")), "secrets"),
         (Reading, Reading(value=math.nan), "JSON"),
@@ -294,6 +297,20 @@ def test_plain_kind_rejects_text_that_its_union_would_convert(client: raftq.Clie
         echo_of(client, Union[Decimal, str], [], kind="charge").delay("2")
 
 
+def test_datetime_keeps_its_zone(client: raftq.Client) -> None:
+    skipped = datetime(2026, 3, 29, 2, 30, tzinfo=BERLIN)
+    repeated = datetime(2026, 10, 25, 2, 30, tzinfo=BERLIN)
+    times = [NOON.astimezone(BERLIN), skipped, repeated, repeated.replace(fold=1)]
+
+    assert repr(echo_of(client, list[datetime], []).delay(times).get()) == repr(times)
+
+
+def test_plain_kind_sends_time_that_other_languages_can_read(client: raftq.Client) -> None:
+    echo = echo_of(client, datetime, [], kind="remind")
+
+    assert echo.spec(datetime(2026, 1, 2, tzinfo=BERLIN))["args"] == "2026-01-02T00:00:00+01:00"
+
+
 @pytest.mark.parametrize("value", [Price(12.5), User(userName="ann")])
 def test_constructor_does_not_run_again(client: raftq.Client, value: object) -> None:
     assert echo_of(client, type(value), []).delay(value).get() == value
@@ -321,6 +338,7 @@ def test_plain_kind_rejects_value_that_its_constructor_would_change(client: raft
         (User, {"args": [{}], "typed": [0]}, User(userName="nobody")),
         (dict[int, int], {"args": [{"7": 3}]}, {"7": 3}),
         (Union[Decimal, str], {"args": ["2"], "typed": [0]}, Decimal(2)),
+        (datetime, {"args": ["2026-01-02T12:00:00.000500+02:00"], "typed": [0]}, NOON),
     ],
 )
 def test_queued_call_decodes(client: raftq.Client, annotation: Any, stored: dict[str, Any], expected: object) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import collections
 import collections.abc
 import dataclasses
+import datetime
 import enum
 import inspect
 import sys
@@ -20,6 +21,7 @@ from .containers import Deferred, Dictionary, FixedTuple, Items, Nullable
 from .models import Model
 from .parts import is_model
 from .records import Dataclass, Field, Record
+from .times import DateTime, Time
 from .unions import OneOf
 
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
@@ -108,11 +110,15 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
     return _for_class(origin, scope._replace(variables=variables))
 
 
-def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: PLR0911
+def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: C901, PLR0911
     if kind in SCALARS:
         return SCALARS[kind]
     if kind is float:
         return Float(is_plain_kind=scope.is_plain_kind)
+    if kind is datetime.datetime:
+        return DateTime(names_zones=not scope.is_plain_kind)
+    if kind is datetime.time:
+        return Time()
     if issubclass(kind, PurePath):
         return file_path(kind)
     if issubclass(kind, enum.Enum):

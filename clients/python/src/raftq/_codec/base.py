@@ -8,7 +8,6 @@ import decimal
 import enum
 import math
 import pathlib
-import re
 import reprlib
 import uuid
 from abc import ABC, abstractmethod
@@ -16,9 +15,6 @@ from collections.abc import Callable
 from typing import Any
 
 from .plain import LEAVES, json_copy
-
-# Before Python 3.11, `fromisoformat` accepts only three or six fractional digits.
-FRACTION = re.compile(r"\.(\d+)")
 
 
 class Mismatch(TypeError):
@@ -228,18 +224,6 @@ def _read_int(data: Any) -> int:
     return int(data)
 
 
-def _iso(data: Any) -> str:
-    """Rewrites the RFC 3339 times of other languages for all supported Python versions."""
-    text = FRACTION.sub(lambda digits: "." + digits[1][:6].ljust(6, "0"), _only(data, str))
-    return text[:-1] + "+00:00" if text.endswith(("Z", "z")) else text
-
-
-def _read_datetime(data: Any) -> datetime.datetime:
-    if ":" not in _only(data, str):
-        raise ValueError  # A date is not a time.
-    return datetime.datetime.fromisoformat(_iso(data))
-
-
 def _write_bytes(value: Any) -> Any:
     """Uses the form of a binary `body`. A job's body can also be text, which is never converted."""
     if isinstance(value, str):
@@ -270,17 +254,11 @@ SCALARS: dict[Any, Scalar] = {
         decimal.Decimal,
     ),
     uuid.UUID: Scalar("UUID", lambda value: str(_only(value, uuid.UUID)), lambda data: uuid.UUID(_only(data, str)), uuid.UUID),
-    datetime.datetime: Scalar(
-        "datetime", lambda value: _only(value, datetime.datetime).isoformat(), _read_datetime, datetime.datetime
-    ),
     datetime.date: Scalar(
         "date",
         lambda value: _only(value, datetime.date, but=datetime.datetime).isoformat(),
         datetime.date.fromisoformat,
         datetime.date,
-    ),
-    datetime.time: Scalar(
-        "time", lambda value: _only(value, datetime.time).isoformat(), lambda data: datetime.time.fromisoformat(_iso(data))
     ),
     datetime.timedelta: Scalar(
         "timedelta",
