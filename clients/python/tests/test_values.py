@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from ipaddress import IPv4Address
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Generic, Literal, NamedTuple, NewType, Optional, TypedDict, TypeVar, Union
 from uuid import UUID
@@ -362,11 +363,33 @@ def test_key_that_is_not_a_string_is_rejected_without_a_function(client: raftq.C
         _ = client.submit(kind="count", retries=1).wait().result
 
 
-def test_client_with_encode_is_not_rebuilt() -> None:
+@pytest.mark.parametrize(
+    ("annotation", "value", "expected"),
+    [
+        (UUID, ID, ID),
+        (Order, ORDER, ORDER),
+        (tuple[UUID, Any], (ID, ID), (ID, str(ID))),
+        (list[str], [ID], [str(ID)]),
+    ],
+)
+def test_client_with_encode_delivers_declared_type(annotation: Any, value: Any, expected: Any) -> None:
     client = raftq.Client("127.0.0.1:1", encode=str)
     received: list[Any] = []
     with client.testing():
-        assert [echo_of(client, UUID, received).delay(ID).get()] == received == [str(ID)]
+        assert [echo_of(client, annotation, received).delay(value).get()] == received == [expected]
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value", "message"),
+    [
+        (list[IPv4Address], [IPv4Address(1)], "declare and send a JSON type"),
+        (int, Decimal(1), "expected int, not Decimal"),
+        (Any, {"ids": {1}}, "would replace this set with its `repr`"),
+    ],
+)
+def test_client_with_encode_rejects_unexpected_text(annotation: Any, value: Any, message: str) -> None:
+    with pytest.raises(TypeError, match=message):
+        echo_of(raftq.Client("127.0.0.1:1", encode=str), annotation, []).spec(value)
 
 
 def test_each_argument_uses_its_own_annotation(client: raftq.Client) -> None:

@@ -59,7 +59,7 @@ class Client(BaseClient, PicklableClient):
     `RAFTQ_SERVER`, `RAFTQ_CA`, and `RAFTQ_TOKEN_FILE` or else `RAFTQ_TOKEN`, and then from the directory in `RAFTQ_CREDENTIALS`.
     Without any servers, the client uses the three local nodes of `scripts/cluster`.
 
-    `encode` converts function arguments and results that are not JSON-serializable, for example `encode=str`.
+    `encode` converts the parts of arguments and results that are not JSON, and that have no annotation or that of a JSON type.
     `defaults` contains options for all functions, and `queue_settings` is what `deploy` declares for each queue.
     """
 

@@ -16,7 +16,7 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 
 from .._introspection import own_annotations
-from .base import SCALARS, Converter, Float, Unresolved, Untyped, enumeration, file_path, literal
+from .base import SCALARS, Converter, Float, Unresolved, Unsupported, Untyped, enumeration, file_path, literal
 from .containers import Deferred, Dictionary, FixedTuple, Items, Nullable
 from .models import Model
 from .parts import is_model
@@ -134,7 +134,7 @@ def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: C901, PLR0911
         return Deferred(
             lambda: FixedTuple([_member(tuple_class, name, scope) for name in tuple_class._fields], tuple_class._make)
         )
-    return Untyped("use a dataclass or a pydantic model, or pass `encode` to the client")
+    return Unsupported()
 
 
 def _dataclass_fields(kind: Any, scope: Scope) -> dict[str, Field]:

@@ -51,6 +51,8 @@ class Encoding:
         #: Whether the JSON form is not the value itself, so that the receiver must rebuild it.
         self.needs_annotation = False
         self.may_have_unset_fields = False
+        #: Whether the annotation of some part is a class that no converter builds.
+        self.has_unsupported_class = False
 
 
 class Converter(ABC):
@@ -96,21 +98,31 @@ def at(step: str, convert: Callable[..., Any], *args: Any) -> Any:
 
 
 class Untyped(Converter):
-    """Passes JSON through, for a missing or unsupported annotation. `hint` explains how to send other values."""
+    """Passes JSON through, for a part without an annotation."""
 
     unchanged_types = LEAVES
-
-    def __init__(self, hint: str = "declare its type in an annotation") -> None:
-        self._hint = hint
 
     def encode(self, value: Any, encoding: Encoding) -> Any:
         try:
             return json_copy(value, encoding.default)
         except TypeError as error:
-            raise Mismatch(f"{error}; {self._hint}") from None
+            raise Mismatch(f"{error}; declare its type in an annotation") from None
 
     def decode(self, data: Any) -> Any:
         return data
+
+
+class Unsupported(Untyped):
+    """A class that can't be rebuilt. The client's `encode` doesn't apply, because the receiver expects an instance."""
+
+    unchanged_types = frozenset()
+
+    def encode(self, value: Any, encoding: Encoding) -> Any:
+        encoding.has_unsupported_class = True
+        try:
+            return json_copy(value)
+        except TypeError as error:
+            raise Mismatch(f"{error}; use a dataclass or a pydantic model, or declare and send a JSON type such as str") from None
 
 
 class Unresolved(Converter):

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 from itertools import chain
 from math import isfinite
 from typing import Any
@@ -47,11 +48,19 @@ def json_copy(value: Any, default: Callable[[Any], Any] | None = None) -> Any:
         pass
 
     try:
-        text = encoder(default)(value)
+        text = encoder(default and partial(_convert, default))(value)
     except (ValueError, RecursionError) as error:
         raise TypeError(str(error)) from None
     _check_keys(value)
     return json.loads(text)
+
+
+def _convert(default: Callable[[Any], Any], value: Any) -> Any:
+    """`str` accepts any object, and returns a description for those that have no text form, such as a set or a dataclass."""
+    data = default(value)
+    if isinstance(data, str) and data == repr(value):
+        raise TypeError(f"the client's `encode` would replace this {type(value).__name__} with its `repr`")
+    return data
 
 
 def _exact_copy(value: Any, allows_fragments: bool) -> Any:

@@ -19,7 +19,6 @@ from .._codec import unset_fields
 from .._codec.parts import types_in
 from .._codec.plain import NotExactJson, exact_copy, json_copy
 from .._introspection import signature
-from .._wire.request import to_json
 from ..worker.task import Task
 from .options import Invocation, arguments
 
@@ -102,9 +101,6 @@ class FunctionValues:
     def _encode(self, slot: Slot, value: Any, allows_fragments: bool) -> Encoded:
         with suppress(NotExactJson):
             return Encoded(exact_copy(value, allows_fragments=allows_fragments))
-        if self._default is not None and not _is_serializable(value):
-            with suppress(TypeError):
-                return Encoded(json_copy(value, self._default))
 
         try:
             return self._convert(slot, value, is_plain_kind=False)
@@ -114,7 +110,19 @@ class FunctionValues:
                 data = json_copy(value)
                 if self._is_intact(slot, value, data):
                     return Encoded(data)
+            # The client's `encode` may convert a value to the type that the receiver has declared, such as a UUID to `str`.
+            with suppress(TypeError):
+                if self._default is not None and self._is_declared(slot, data := json_copy(value, self._default)):
+                    return Encoded(data)
             raise
+
+    def _is_declared(self, slot: Slot, data: Any) -> bool:
+        """Returns whether the annotation describes JSON data as it is. Raises `TypeError` for a mismatch."""
+        from .._codec.base import Encoding  # noqa: PLC0415
+
+        encoding = Encoding()
+        self._converter(slot, is_plain_kind=False).encode(data, encoding)
+        return not (encoding.needs_annotation or encoding.has_unsupported_class)
 
     def _is_intact(self, slot: Slot, value: Any, data: Any) -> bool:
         from .._codec.base import Unresolved  # noqa: PLC0415
@@ -186,11 +194,3 @@ class FunctionValues:
         if isinstance(body, functools.partial):
             body = inspect.unwrap(body.func)
         return getattr(body, "__globals__", {})
-
-
-def _is_serializable(value: Any) -> bool:
-    try:
-        to_json(value)
-    except (TypeError, ValueError):
-        return False
-    return True
