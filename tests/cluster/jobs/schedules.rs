@@ -256,6 +256,19 @@ fn backfill_of_missing_runs_from_before_a_change_of_times_is_rejected() {
     assert_eq!(bash_ok(&cluster, backfill).lines().count(), 3);
 }
 
+#[test]
+fn replace_schedule_resets_omitted_flags_and_keeps_the_pause() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq schedule create n --every 1h --overlap skip -- true");
+    bash_ok(&cluster, "raftq schedule pause n");
+
+    let replaced = bash_ok(&cluster, "raftq schedule create n --every 1h --replace --json -- true");
+
+    let replaced: Value = serde_json::from_str(&replaced).unwrap();
+    assert_eq!(replaced["overlap"], "allow");
+    assert_eq!(replaced["paused"], true);
+}
+
 fn cluster_with_test_clock() -> Cluster {
     let cluster = Cluster::builder().nodes(1).configure();
     cluster.node(1).set_shell_prelude("export RAFTQ_TEST_CLOCK=1");

@@ -120,7 +120,7 @@ struct AddArgs {
     /// Create the schedule paused, until `raftq schedule resume`
     #[arg(help_heading = "Schedule", long)]
     paused: bool,
-    /// Replace an existing schedule with the same name, and keep its history
+    /// Replace the whole definition of an existing schedule. It keeps its history, and stays paused if it is paused
     #[arg(help_heading = "Schedule", long)]
     replace: bool,
     #[command(flatten)]
