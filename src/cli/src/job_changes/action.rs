@@ -346,9 +346,8 @@ async fn call_in_chunks(
         }
 
         for chunk in remaining.chunks(ids_max) {
-            match call_batch(context, chunk, action).await {
-                Ok(response) => outcome.record(response),
-                Err(failure) => break 'passes Err(failure),
+            if let Err(failure) = call_batch(context, chunk, action, outcome).await {
+                break 'passes Err(failure);
             }
             progress.inc(chunk.len() as u64);
         }
@@ -366,9 +365,25 @@ async fn call_in_chunks(
     result
 }
 
-async fn call_batch(context: &CliContext, ids: &[u64], action: &JobAction) -> Result<Decoded<NamedAnswer>, CliError> {
+async fn call_batch(
+    context: &CliContext,
+    ids: &[u64],
+    action: &JobAction,
+    outcome: &mut BatchOutcome,
+) -> Result<(), CliError> {
     let select = Map::from_iter([("ids".to_owned(), json!(ids))]);
-    context.request(ChangeJobs).body(&action.operation.bulk_request(select)).send_decoded().await
+    // The cursor lets the node divide an edit of large jobs among several requests.
+    let after = matches!(action.operation, Operation::Edit(_)).then(|| "0".to_owned());
+    let mut request = BulkRequest { after, ..action.operation.bulk_request(select) };
+
+    loop {
+        let response: Decoded<NamedAnswer> = context.request(ChangeJobs).body(&request).send_decoded().await?;
+        request.after.clone_from(&response.typed.counts.next);
+        outcome.record(response);
+        if request.after.is_none() {
+            return Ok(());
+        }
+    }
 }
 
 /// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an

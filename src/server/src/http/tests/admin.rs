@@ -341,6 +341,29 @@ async fn cluster_with_four_jobs() -> TestCluster {
     cluster
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_edit_of_large_jobs_continues_in_another_request() {
+    let cluster = TestCluster::formed(1).await;
+    let spec = json!({ "body": "x".repeat(900_000) }).to_string();
+    let mut ids = Vec::new();
+    for _ in 0..11 {
+        ids.push(cluster.submit(&spec).await);
+    }
+
+    let by_queue = json!({ "do": "edit", "set": { "comment": "a" }, "select": { "queue": "default" } });
+    let by_ids = json!({ "do": "edit", "set": { "comment": "b" }, "select": { "ids": ids }, "after": "0" });
+    for mut request in [by_queue, by_ids] {
+        let first = cluster.post_json("/v1/jobs/bulk", &request).await.ok();
+        assert_eq!(first["changed"], 10);
+
+        request["after"] = first["next"].clone();
+        let rest = cluster.post_json("/v1/jobs/bulk", &request).await.ok();
+        assert_eq!(rest["changed"], 1);
+        assert_eq!(rest["next"], Value::Null);
+    }
+    cluster.end().await;
+}
+
 async fn list(cluster: &TestCluster, query: &str) -> Value {
     cluster.get(0, &format!("/v1/jobs?fields=id&{query}")).await.ok()
 }

@@ -29,6 +29,9 @@ use crate::{
 pub const CHUNK_MAX: usize = 1_000;
 /// The number of IDs that one cancel orders and completes.
 const CANCELED_IDS_MAX: usize = 100_000;
+/// The size of the specs at which a chunk of edits ends. An edit replicates the whole spec, so a full chunk of large
+/// jobs would outlast the request.
+const EDITED_BYTES_MAX: u64 = 8 << 20;
 
 /// The jobs that a bulk call selects.
 pub struct BulkSelection {
@@ -56,6 +59,10 @@ pub struct BulkChunk {
     pub rejected: Vec<(JobId, ErrorBody)>,
     pub skipped: SkippedJobs,
     pub next: Option<JobId>,
+    /// The size of the chosen jobs' specs.
+    spec_bytes: u64,
+    /// The job with which the specs reach [`EDITED_BYTES_MAX`].
+    last_edited: Option<JobId>,
 }
 
 impl BulkChunk {
@@ -73,6 +80,10 @@ impl BulkChunk {
         match treatment {
             Treatment::Apply => {
                 self.chosen.push((id, version));
+                self.spec_bytes += u64::from(job.spec_bytes);
+                if self.spec_bytes >= EDITED_BYTES_MAX {
+                    self.last_edited = self.last_edited.or(Some(id));
+                }
                 if job.starts_chain() {
                     self.chain_starts.push(id);
                 }
@@ -82,6 +93,15 @@ impl BulkChunk {
             }
             Treatment::Skip(reason) => reason.count_in(&mut self.skipped),
             Treatment::Ignore => {}
+        }
+    }
+
+    /// Leaves the jobs that exceed the size of a chunk of edits to the next chunk. Edits go in ascending order.
+    fn end_at_edited_bytes(&mut self) {
+        let Some(last) = self.last_edited else { return };
+        if self.chosen.iter().any(|(id, _)| *id > last) {
+            self.chosen.retain(|(id, _)| *id <= last);
+            self.next = Some(last);
         }
     }
 
@@ -156,6 +176,10 @@ impl BulkSelection {
         // A caller with a `limit` wants only some of the jobs, and has no use for a count of the others.
         if request.limit.is_some() {
             return Ok(chunk);
+        }
+        // A caller with a list of IDs may expect one response, unless it shows with a cursor that it follows `next`.
+        if self.selection.purpose == Purpose::Edit && (self.named.is_none() || request.after.is_some()) {
+            chunk.end_at_edited_bytes();
         }
         if cursor.is_descending() && !cursor.takes_waiters_first {
             chunk = self.extend_to_older_dependents(call, cursor, chunk).await?;
