@@ -359,7 +359,8 @@ rules! {
         /// Every limit group of a live job has a limit: a job cannot name an undefined group, and a removed limit
         /// outlasts its jobs. Jobs tighten the values that no operator has set.
         jobs_keep_their_limits,
-        /// A job stores the token that submitted it, and a lease the key that signs its command's credential.
+        /// A job stores the token that submitted it, and a lease the key that signs its command's credential. The
+        /// jobs that come with a finish have the permissions of that credential.
         commands_have_credentials,
         /// A keyed job records its key and its submitting directory, and a row without a key no longer records its tables.
         keys_have_directories,

@@ -20,6 +20,11 @@ impl RequestPermissions {
         Self { token: Arc::new(token), only_own: false, observed: None }
     }
 
+    /// Returns the permissions of a submission with a job's credential.
+    pub(super) fn for_job(token: Token) -> Self {
+        Self { token: Arc::new(token), only_own: true, observed: None }
+    }
+
     /// Switches to observe mode, which records denials instead of enforcing them.
     pub(super) fn observe_only(self) -> Self {
         Self { observed: Some(Cell::default()), ..self }

@@ -4,21 +4,56 @@
 //!
 //! Also decides whether a request may speak for a job, or change it.
 
-use raftq_types::{access::AuthMode, ids::JobId, job::Job};
+use raftq_types::{
+    access::{AuthMode, TokenId},
+    ids::JobId,
+    job::{Job, Spec},
+};
 
 use crate::context::{ApplyContext, observe, permissions::RequestPermissions};
 
 impl ApplyContext<'_> {
+    /// Runs `work` with the permissions of a job's credential. `spec` is that job's spec, or a child's, which inherits
+    /// the submitter and the token.
+    pub fn with_credential_of<T>(&mut self, spec: &Spec, work: impl FnOnce(&mut Self) -> T) -> T {
+        let user = spec.submitted_by.as_deref();
+        if !self.state.rules().commands_have_credentials {
+            return self.with_permissions_of(user, work);
+        }
+
+        let access = &self.state.access;
+        if access.mode == AuthMode::Off {
+            let tenant = spec.token.as_ref().and_then(|id| access.tokens.get(id)?.tenant.clone());
+            let request_tenant = std::mem::replace(&mut self.unchecked_token_tenant, tenant);
+            let result = work(self);
+            self.unchecked_token_tenant = request_tenant;
+            return result;
+        }
+
+        let token = spec.token.clone().or_else(|| Some(access.combined_token(user?)?.0));
+        let rights = access.child_permissions(spec, self.wall()).map(RequestPermissions::for_job);
+        self.with_rights(token, rights, work)
+    }
+
     /// Runs `work` with the permissions of `user` instead of the request's permissions.
     pub fn with_permissions_of<T>(&mut self, user: Option<&str>, work: impl FnOnce(&mut Self) -> T) -> T {
-        let mode = self.state.access.mode;
-        if !self.state.rules().children_belong_to_submitter || mode == AuthMode::Off {
+        if !self.state.rules().children_belong_to_submitter || self.state.access.mode == AuthMode::Off {
             return work(self);
         }
 
         let (token, rights) = user.and_then(|user| self.state.access.combined_token(user)).unzip();
-        let rights = rights.map(RequestPermissions::for_submitter);
-        let rights = if mode == AuthMode::Observe { rights.map(RequestPermissions::observe_only) } else { rights };
+        self.with_rights(token, rights.map(RequestPermissions::for_submitter), work)
+    }
+
+    /// Observe mode reports a denial under `token`.
+    fn with_rights<T>(
+        &mut self,
+        token: Option<TokenId>,
+        rights: Option<RequestPermissions>,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let is_observed = self.state.access.mode == AuthMode::Observe;
+        let rights = if is_observed { rights.map(RequestPermissions::observe_only) } else { rights };
 
         let request_rights = std::mem::replace(&mut self.rights, rights);
         let result = work(self);

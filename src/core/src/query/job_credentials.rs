@@ -9,7 +9,7 @@ use raftq_types::{
         job_credential::{CredentialKey, JobLease},
     },
     ids::WallMs,
-    job::is_command,
+    job::{Spec, is_command},
 };
 
 use crate::{
@@ -86,27 +86,37 @@ impl AccessState {
             return Err(Denial::LeaseEnded);
         }
 
-        let submitter = self.submitter_of(job, now).filter(|token| token.roles.allows(Role::Submit));
-        let submitter = submitter.ok_or(Denial::SubmitterTokenEnded)?;
+        let submitter = self.submitter_of(&job.user, job.token.as_ref(), now).ok_or(Denial::SubmitterTokenEnded)?;
         let token = Token {
             name: format!("job {}", job.lease.job).into(),
-            user: Arc::clone(&job.user),
-            roles: Roles::from_roles([Role::Submit]),
-            speaks_for_others: false,
             run_as: submitter.run_as.clone().or_else(|| job.forced_user.as_deref().map(Box::from)),
-            expires_at: None,
-            purpose: TokenPurpose::General,
-            ..Token::clone(&submitter)
+            ..narrow_to_job(&submitter, &job.user)
         };
         Ok(JobPermissions { token: Arc::new(token), submitter })
     }
 
-    fn submitter_of(&self, job: &JobIdentity, now: WallMs) -> Option<Arc<Token>> {
-        let Some(id) = &job.token else { return Some(self.permissions_of_user(&job.user, now)) };
+    /// Returns what the job's credential would permit, for the jobs that come with its finish. Returns `None` for a job
+    /// that nobody has submitted.
+    pub(crate) fn child_permissions(&self, parent: &Spec, now: WallMs) -> Option<Token> {
+        let user: Arc<str> = parent.submitted_by.as_deref()?.into();
+        Some(match self.submitter_of(&user, parent.token.as_ref(), now) {
+            Some(submitter) => narrow_to_job(&submitter, &user),
+            // No queue has this name.
+            None => Token { queues: vec!["".into()], ..narrow_to_job(&self.permissions_of_user(&user, now), &user) },
+        })
+    }
+
+    /// Returns the permissions of a job's submitter, unless that submitter can no longer submit.
+    fn submitter_of(&self, user: &Arc<str>, id: Option<&TokenId>, now: WallMs) -> Option<Arc<Token>> {
+        self.usable_token(user, id, now).filter(|token| token.roles.allows(Role::Submit))
+    }
+
+    fn usable_token(&self, user: &Arc<str>, id: Option<&TokenId>, now: WallMs) -> Option<Arc<Token>> {
+        let Some(id) = id else { return Some(self.permissions_of_user(user, now)) };
         let token = self.tokens.get(id)?;
-        if !self.can_act_as(id, Some(&job.user)) {
+        if !self.can_act_as(id, Some(&**user)) {
             // An operator has redefined a colleague's schedule.
-            return Some(self.permissions_of_user(&job.user, now));
+            return Some(self.permissions_of_user(user, now));
         }
 
         let is_usable = match token.state_at(now) {
@@ -120,7 +130,7 @@ impl AccessState {
         is_usable.then(|| Arc::clone(token))
     }
 
-    /// Returns the permissions of a job that was submitted without a token. They follow the rule for child jobs.
+    /// Returns the permissions of a job that was submitted without a token.
     fn permissions_of_user(&self, user: &Arc<str>, now: WallMs) -> Arc<Token> {
         let combined = self.combine_tokens(user, |token| token.state_at(now) == TokenValidity::Valid);
         Arc::new(match combined {
@@ -141,6 +151,18 @@ impl AccessState {
                 purpose: TokenPurpose::General,
             },
         })
+    }
+}
+
+/// A job can only submit and manage its user's jobs, whatever else its submitter can do.
+fn narrow_to_job(submitter: &Token, user: &Arc<str>) -> Token {
+    Token {
+        user: Arc::clone(user),
+        roles: Roles::from_roles([Role::Submit]),
+        speaks_for_others: false,
+        expires_at: None,
+        purpose: TokenPurpose::General,
+        ..submitter.clone()
     }
 }
 

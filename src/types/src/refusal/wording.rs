@@ -440,7 +440,7 @@ fn describe_denial(denial: &Denial) -> String {
 fn describe_revoked_submitter(queue: &str) -> String {
     format!(
         "the user who submitted this job cannot access the queue {queue} without a valid token with the role submit; \
-         create one for that user, and retry the job"
+         submit the job again with such a token"
     )
 }
 

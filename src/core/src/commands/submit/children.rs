@@ -49,9 +49,9 @@ pub fn submit(
     check_forced_user(context, parent, jobs)?;
     let jobs = with_inherited_defaults(context, parent, jobs);
 
-    let submitter = context.spec(parent).and_then(|spec| spec.submitted_by.clone());
+    let spec = context.spec(parent).expect("a live job has a spec");
     context.with_parent(Parent::Finishing(parent), |context| {
-        context.with_permissions_of(submitter.as_deref(), |context| submit_authorized(context, parent, jobs, policy))
+        context.with_credential_of(&spec, |context| submit_authorized(context, parent, jobs, policy))
     })
 }
 

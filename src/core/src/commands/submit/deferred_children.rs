@@ -9,7 +9,7 @@
 //! capacity that becomes free, and the deferred jobs would starve.
 //!
 //! Since feature level 7, a tick submits as many deferred jobs as fit, in dependency order. Since feature level 8, they
-//! are also authorized at that time, against the scope of their user's tokens.
+//! are also authorized at that time, like the children of any finish call.
 
 use std::{
     cmp::Reverse,
@@ -95,9 +95,9 @@ pub fn submit_next(context: &mut ApplyContext) {
     context.state.changes.delete(keys::DeferredChildren(parent, op));
 
     if context.state.rules().deferred_children_are_reauthorized {
-        let user = jobs.first().and_then(|job| job.submitted_by.clone());
+        let first = jobs.first().expect("a list of deferred children is not empty");
         context.with_parent(Parent::Deferred(parent), |context| {
-            context.with_permissions_of(user.as_deref(), |context| submit_part(context, parent, op, &jobs));
+            context.with_credential_of(first, |context| submit_part(context, parent, op, &jobs));
         });
         return context.batches().release_deferred_children(parent);
     }

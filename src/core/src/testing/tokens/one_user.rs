@@ -228,3 +228,58 @@ fn finished_lease_retains_user_as_long_as_its_attempt() {
         assert!(stored_holders(&replica).is_empty());
     }
 }
+
+/// Submits a parent with ann's token `aaaaaaaa`, which a node would record in the spec.
+fn submit_parent(replica: &mut TestReplica) {
+    let parent = Spec { token: Some("aaaaaaaa".into()), ..spec("build") };
+    submitted(by_ann(replica, "aaaaaaaa", None, submission_of(parent)));
+}
+
+/// Claims a parent and finishes it with this child. Returns whether the finish is accepted.
+fn accepts_child(replica: &mut TestReplica, child: Spec) -> bool {
+    let (job, lease) = claim(replica, "wwwwwwww", "build").expect("the queue is in scope").unwrap();
+    let action = LeaseAction::SuccessKeepingJobs { result: None, jobs: vec![Ok(child.into())], report: Box::default() };
+    let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
+    let CommandResponse::Leases { results, .. } = by(replica, "wwwwwwww", finish) else { panic!("it is a finish") };
+    results[0].is_ok()
+}
+
+#[test]
+fn child_jobs_have_the_permissions_of_the_parents_credential() {
+    let mut replica = replica();
+    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Operate], &["build", "test"]);
+    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Operate], &[]);
+    let foreign = submitted(apply_command(&mut replica, submission("test")));
+    let mut dependent = spec("test");
+    dependent.ops[0].depends = vec![Depends { on: JobRef::Id(foreign), accept: FinalStatuses::default() }];
+    for _ in 0..4 {
+        submit_parent(&mut replica);
+    }
+
+    assert!(accepts_child(&mut replica, spec("test")));
+    assert!(!accepts_child(&mut replica, spec("prod")), "only her other token has this queue");
+    assert!(!accepts_child(&mut replica, dependent), "a job has only the role submit");
+
+    revoke(&mut replica, "aaaaaaaa");
+    assert!(!accepts_child(&mut replica, spec("test")), "her other token does not take over");
+}
+
+#[test]
+fn child_job_has_the_tenant_of_the_parents_token_in_every_mode() {
+    for mode in [AuthMode::Require, AuthMode::Off] {
+        let mut replica = replica();
+        token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+        token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
+        token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
+        let edit = Box::new(TokenEdit { tenant: Some(Some("shop".into())), ..TokenEdit::default() });
+        apply_command(&mut replica, Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit }));
+        apply_command(&mut replica, Command::AuthMode(mode));
+        submit_parent(&mut replica);
+
+        assert!(accepts_child(&mut replica, Spec { tenant: Some("other".into()), ..spec("test") }));
+
+        let child = replica.state.job(JobId(2)).expect("the child is live");
+        assert_eq!(child.shape.tenant.as_deref(), Some("shop"), "{mode:?}");
+    }
+}
