@@ -357,7 +357,7 @@ rules! {
         /// A submission without jobs creates its batch, so a dependency on an unknown group can be rejected.
         groups_must_exist,
         /// Every limit group of a live job has a limit: a job cannot name an undefined group, and a removed limit
-        /// outlasts its jobs. Jobs tighten the values that no operator has set.
+        /// outlasts its jobs. Jobs tighten the values that no operator has set, and replace them in an idle group.
         jobs_keep_their_limits,
         /// A job stores the token that submitted it, and a lease the key that signs its command's credential. The
         /// jobs that come with a finish have the permissions of that credential.

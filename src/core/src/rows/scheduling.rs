@@ -34,7 +34,7 @@ pub struct LimitSources {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LimitSource {
-    /// The strictest value that a job has requested, if any.
+    /// The strictest value that a job has requested since the group was last idle, if any.
     #[default]
     Jobs,
     /// The `limit` command or a deploy has set the value, possibly to unlimited. Jobs cannot change it.

@@ -54,6 +54,8 @@ pub struct JobIndexes {
     /// How many jobs each worker holds that were lost before, by their history.
     held_after_loss: BTreeMap<(Box<str>, LossHistory), usize>,
     limits: LimitUsageMap,
+    /// How many jobs that have not failed name each limit group.
+    pending_by_limit: BTreeMap<Arc<str>, usize>,
     /// Jobs by unique key. The newest job owns the key, and older jobs failed before it was submitted.
     unique: BTreeSet<(Arc<str>, JobId)>,
     /// Workers that reserve capacity for a job.
@@ -132,6 +134,10 @@ impl JobIndexes {
             self.start_deadlines.insert((deadline, job.id));
         }
 
+        for limit in job.limits().iter().filter(|_| !job.awaits_retry()) {
+            *entry(&mut self.pending_by_limit, limit) += 1;
+        }
+
         self.with_exclusions += usize::from(!job.excluded_workers().is_empty());
         if let Some(unique) = &job.extras().unique {
             self.unique.insert((unique.clone(), job.id));
@@ -170,6 +176,14 @@ impl JobIndexes {
         }
         if let Some(deadline) = job.expires_at() {
             self.start_deadlines.remove(&(deadline, job.id));
+        }
+
+        for limit in job.limits().iter().filter(|_| !job.awaits_retry()) {
+            let count = self.pending_by_limit.get_mut(limit).expect("a job is counted in its limit groups");
+            *count -= 1;
+            if *count == 0 {
+                self.pending_by_limit.remove(limit);
+            }
         }
 
         self.with_exclusions -= usize::from(!job.excluded_workers().is_empty());
@@ -312,6 +326,11 @@ impl JobIndexes {
 
     pub fn running(&self, limit: &str) -> u32 {
         self.limits.get(limit).map_or(0, LimitUsage::running)
+    }
+
+    /// Returns whether a live job that has not failed names this limit group.
+    pub fn has_pending_jobs(&self, limit: &str) -> bool {
+        self.pending_by_limit.contains_key(limit)
     }
 
     /// Returns the jobs that occupy a slot in this limit group.

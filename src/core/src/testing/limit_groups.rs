@@ -2,7 +2,9 @@
 
 use raftq_types::{
     applied::CommandResponse,
-    command::{CancelHow, Command, Definition, Deploy, LimitChange, ScheduleChange},
+    command::{
+        CancelHow, Claim, ClaimTarget, Command, Definition, Deploy, LeaseAction, LeaseItem, LimitChange, ScheduleChange,
+    },
     deploy::DeclaredLimit,
     feature_level::FeatureLevel,
     ids::JobId,
@@ -49,6 +51,23 @@ fn submit_stricter_limit_applies_it_from_level_16() {
         assert_eq!(submit(&mut replica, &["limits=api:4", "limits=api", "limits=api:1", "limits=api:9"]), []);
         assert_eq!(replica.state.limit("api").max, Some(expected));
     }
+}
+
+#[test]
+fn submit_looser_limit_applies_it_once_earlier_jobs_have_finished_or_failed() {
+    let mut replica = TestReplica::default();
+    submit(&mut replica, &["limits=api:1", "limits=api:9"]);
+    cancel(&mut replica, 2);
+    let job = JobId(1);
+    run(&mut replica, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
+    let lease = replica.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
+    let fails = LeaseItem { job, lease, action: LeaseAction::GiveUp { reason: None } };
+    run(&mut replica, Command::Leases { items: vec![fails], claim: None });
+    assert_eq!(replica.state.limit("api").max, Some(1));
+
+    submit(&mut replica, &["limits=api:9"]);
+
+    assert_eq!(replica.state.limit("api").max, Some(9));
 }
 
 #[test]

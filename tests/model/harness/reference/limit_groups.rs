@@ -135,6 +135,20 @@ impl Model {
         spec.limits.iter().find(|(name, _)| !is_defined(name)).map(|(name, _)| (&**name).into())
     }
 
+    /// A new job replaces the values of earlier jobs in a group whose live jobs, if any, have all failed.
+    pub(super) fn redefine_idle_limits(&mut self, spec: &Spec) {
+        for (name, max) in &spec.limits {
+            let is_idle = !self.live().any(|job| job.is_limited_by(name) && !job.has_failed());
+            let Some(group) = self.limits.get_mut(name).filter(|group| is_idle && group.is_defined()) else { continue };
+            if group.sources.max == LimitSource::Jobs {
+                group.max = max.or(group.max);
+            }
+            if group.sources.rate == LimitSource::Jobs {
+                group.rate = spec.rates.get(name).copied().or(group.rate);
+            }
+        }
+    }
+
     /// A job tightens each value that no operator has set.
     pub(super) fn create_limits(&mut self, spec: &Spec) {
         for (name, max) in &spec.limits {

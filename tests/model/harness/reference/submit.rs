@@ -98,6 +98,7 @@ impl Model {
             Plan::New(spec, targets) => {
                 let superseded = self.superseded_by(&spec);
                 self.last_job = id;
+                self.redefine_idle_limits(&spec);
                 self.create_limits(&spec);
                 self.create_resource_group(&spec);
                 let mut job = self.new_job(&spec, &targets, ids);

@@ -7,7 +7,8 @@
 //! referring to it without a limit.
 //!
 //! No job runs without its limits. A job cannot name a group that has no limit, and a removed limit stays until no live
-//! job names it. An operator's value always applies, and otherwise the strictest value that a job has requested.
+//! job names it. An operator's value always applies, and otherwise the strictest value that a job has requested since
+//! the group last had no pending jobs.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -130,6 +131,28 @@ pub fn check_defined(state: &State, spec: &Spec, planned: &BTreeSet<Arc<str>>) -
     match spec.limits.iter().find(|(name, _)| state.rules().jobs_keep_their_limits && !is_defined(name)) {
         Some((name, _)) => Err(FieldCause::UnknownLimit { name: (&**name).into() }.at("limits")),
         None => Ok(()),
+    }
+}
+
+/// Lets a new job replace the values of earlier jobs in its idle groups, where no job still relies on them. Failed jobs
+/// do not count, or one of them would preserve an outdated value until somebody deletes it.
+pub fn redefine_idle_groups(state: &mut State, spec: &Spec) {
+    if !state.rules().jobs_keep_their_limits {
+        return;
+    }
+
+    for (name, max) in &spec.limits {
+        if state.indexes.has_pending_jobs(name) || !state.limits.get(name).is_some_and(LimitGroup::is_defined) {
+            continue;
+        }
+        state.edit_limit(name, |group| {
+            if group.sources.max == LimitSource::Jobs {
+                group.max = max.or(group.max);
+            }
+            if group.sources.rate == LimitSource::Jobs {
+                group.rate = spec.rates.get(name).copied().or(group.rate);
+            }
+        });
     }
 }
 

@@ -11,10 +11,13 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::submit::{
-        ambiguity, cardinality, conflict, depend, files,
-        plan::{JobPlan, JobPlans, NewJob, assign_ids},
-        revision::Predecessors,
+    commands::{
+        admin::limit,
+        submit::{
+            ambiguity, cardinality, conflict, depend, files,
+            plan::{JobPlan, JobPlans, NewJob, assign_ids},
+            revision::Predecessors,
+        },
     },
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files},
     migrate::replay::source_tables,
@@ -117,6 +120,7 @@ fn create(context: &mut ApplyContext, new_job: NewJob, submission_ids: &[Option<
 
 /// Records a new job under everything that its spec names.
 fn index_spec(context: &mut ApplyContext, id: JobId, spec: &Spec) {
+    limit::redefine_idle_groups(context.state, spec);
     cardinality::create_groups(context, spec);
     if let Some(digest) = spec.environment {
         context.state.environments.add_use(&mut context.state.changes, digest);
