@@ -24,6 +24,8 @@ pub fn compare_responses(place: &str, then: &Value, now: &Value, found: &mut Vec
         _ if then == now => {}
         // Releases reported a run time only for commands.
         (Value::Null, Value::Number(_)) if place.ends_with(".run_ms") => {}
+        // Releases reported a job's worker only during a lease.
+        (Value::Null, Value::String(_)) if place.ends_with(".worker") && !place.contains(".ops.") => {}
         _ => found.push(format!("{place}: was {then}, is {now}")),
     }
 }

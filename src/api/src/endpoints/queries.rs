@@ -30,7 +30,7 @@ pub struct JobListQuery {
     pub members: Option<String>,
     /// Jobs with this name.
     pub name: Option<String>,
-    /// Jobs that this worker holds.
+    /// Jobs that this worker holds. With `state` or `status`, also those that it held last.
     pub worker: Option<String>,
     /// The job with this unique key.
     pub unique: Option<String>,

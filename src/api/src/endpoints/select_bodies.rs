@@ -27,7 +27,7 @@ pub struct SelectQuery {
     pub tenant: Option<String>,
     /// Sweep indexes, such as `1-5,7`.
     pub index: Option<String>,
-    /// The worker that holds the jobs.
+    /// The worker that holds the jobs. With `state` or `status`, also the one that held them last.
     pub worker: Option<String>,
     /// Selects the jobs with this unique key.
     pub unique: Option<String>,

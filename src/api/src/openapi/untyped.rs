@@ -108,7 +108,7 @@ pub struct Selection {
     queue: Option<String>,
     group: Option<String>,
     name: Option<String>,
-    /// The worker that holds the jobs.
+    /// The worker that holds the jobs. With `state` or `status`, also the one that held them last.
     worker: Option<String>,
     unique: Option<String>,
     key: Option<String>,

@@ -43,7 +43,7 @@ pub struct SelectorArgs {
     #[arg(help_heading = HELP_HEADING, long, value_name = "WORDS", value_parser = parse_text)]
     #[arg(allow_hyphen_values = true)]
     pub search: Option<String>,
-    /// Select jobs that this worker has claimed
+    /// Select jobs that this worker holds. With --state, also those that it ran last
     #[arg(help_heading = HELP_HEADING, long)]
     pub worker: Option<String>,
     /// Select jobs with this unique key

@@ -246,6 +246,14 @@ impl Job {
         self.ops.iter().any(|op| op.runs().last.is_some())
     }
 
+    /// Returns the worker that holds the job, or else the last one that held it.
+    pub fn latest_worker(&self) -> Option<&str> {
+        match self.lease() {
+            Some(lease) => Some(&*lease.holder.worker),
+            None => self.ops.iter().rev().find_map(|op| op.runs().last.as_ref()).map(|last| &*last.worker),
+        }
+    }
+
     /// Returns whether a worker ever held this job. If not, the job has no results, attempts, progress or checkpoint.
     pub fn was_granted(&self) -> bool {
         self.lease().is_some() || self.ops.iter().any(|op| op.runs().last.is_some() || op.runs().recorded > 0)

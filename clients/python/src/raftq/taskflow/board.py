@@ -150,9 +150,10 @@ class RaftqJobBoard(base.NotifyingJobBoard):
 
     def find_owner(self, job: RaftqJob) -> str | None:
         try:
-            owner: str | None = self.look(job)["worker"]
+            row = self.look(job)
         except exceptions.NotFound:
             return None
+        owner: str | None = row["worker"] if row["status"] in CLAIMED else None
         return owner
 
     @base.check_who  # type: ignore[untyped-decorator]

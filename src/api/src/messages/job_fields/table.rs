@@ -155,9 +155,9 @@ fields!(getters use doc, job, spec; {
     #[schemars(with = "OutcomeRecord", transform = schema::selectable_marker)]
     outcome: OutcomeRecord = Outcome, display [Derived, Dedicated],
         from Ops => OutcomeDoc::of(doc.parts);
-    /// The worker that holds the job.
+    /// The worker that holds the job, or else the last one that held it.
     worker: Option<String> = Worker, display [Summary, Dedicated],
-        from Job => &job.lease()?.holder.worker;
+        from Job => job.latest_worker()?;
     /// When the job was submitted.
     #[schemars(with = "u64")]
     received_at: Option<u64> as WallMs = ReceivedAt, display [Summary, Dedicated],

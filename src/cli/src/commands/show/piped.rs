@@ -21,6 +21,8 @@ pub fn record(job: &JobJson, mode: DetailMode) -> Vec<(&str, String)> {
         let is_set = !value.is_null() && *value != Value::Array(Vec::new());
         let is_derived = match name {
             "state" => false,
+            // The lines of an attempt that has ended name its worker.
+            "worker" => job.raw["lease_phase"].is_null(),
             "tenant" => *value == job.raw["submitted_by"],
             _ => has_display(name, FieldDisplay::Derived),
         };

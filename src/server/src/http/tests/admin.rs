@@ -373,6 +373,23 @@ async fn list_ids(cluster: &TestCluster, query: &str) -> Vec<u64> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn list_by_worker_finds_its_failed_and_finished_jobs() {
+    let cluster = TestCluster::formed(1).await;
+    let ids = cluster.submit_all(vec![json!({ "body": "" }); 3]).await;
+    let failure = json!({ "outcome": "failure", "fail_reason": "error", "retryable": false });
+    for (id, outcome) in ids.into_iter().zip([failure, json!({ "outcome": "success" })]) {
+        let lease = cluster.claim_and_start(id).await;
+        cluster.finish(id, lease, outcome).await;
+    }
+
+    assert_eq!(cluster.job(1).await["worker"], "w");
+    assert_eq!(list_ids(&cluster, "filter=worker%20%3D%20%22w%22").await, [1, 2]);
+    assert_eq!(list_ids(&cluster, "worker=w&state=failed,succeeded,waiting").await, [1, 2]);
+    assert!(list_ids(&cluster, "worker=w").await.is_empty(), "it holds no job");
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn list_with_filter_or_group_returns_matching_jobs() {
     let cluster = cluster_with_four_jobs().await;
 

@@ -54,7 +54,7 @@ impl JobSelector {
 
     pub(super) fn includes_finished(&self) -> bool {
         let has_final_status = Status::ALL.into_iter().any(|status| status.is_final() && self.includes_status(status));
-        has_final_status && self.worker.is_none() && !self.is_out_of_scope()
+        has_final_status && self.lease_holder().is_none() && !self.is_out_of_scope()
     }
 
     /// Returns the live candidates for a page. Also returns the last candidate, if more may follow.
@@ -90,7 +90,7 @@ impl JobSelector {
             IdCursor::Before(id) => state.ids_before(listing, id, count_max),
         };
         let queue = self.queue.as_deref();
-        let mut ids: Vec<JobId> = if let Some(worker) = &self.worker {
+        let mut ids: Vec<JobId> = if let Some(worker) = self.lease_holder() {
             let (from, to) = start.range(None);
             state.jobs_leased_by(worker).filter(|id| (from..to).contains(id)).collect()
         } else if !self.has_states_or_statuses() {

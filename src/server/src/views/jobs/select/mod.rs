@@ -63,6 +63,9 @@ pub struct JobSelector {
     pub tenant: Option<String>,
     pub indexes: Option<IndexSet>,
     pub worker: Option<String>,
+    /// Whether `worker` also matches the jobs that it held last. This is not the default, because a cancel or a delete
+    /// for one worker must not reach the jobs that have left it.
+    pub includes_past_leases: bool,
     pub unique: Option<String>,
     pub key: Option<String>,
     pub words: Option<Words>,
@@ -201,6 +204,14 @@ impl JobSelector {
             && (self.states.is_empty() || self.states.iter().any(|state| state.statuses().contains(&status)))
     }
 
+    /// Returns the worker if only the jobs that it holds can match, which have an index.
+    fn lease_holder(&self) -> Option<&str> {
+        let is_leased = |status: Status| matches!(status, Status::Reserved | Status::Running | Status::Canceling);
+        let includes_unleased =
+            Status::ALL.into_iter().any(|status| !is_leased(status) && self.includes_status(status));
+        self.worker.as_deref().filter(|_| !(self.includes_past_leases && includes_unleased))
+    }
+
     /// Returns how many IDs to take from the indexes of live jobs for a page of `limit` jobs.
     fn live_ids_max(&self, limit: usize) -> usize {
         let is_exact = !self.requires_scan() && self.states.is_empty() && self.tenant.is_none();
@@ -228,10 +239,8 @@ impl JobSelector {
         let state = self.states.is_empty() || self.states.contains(&job.state());
         let tenant = self.tenant.as_deref().is_none_or(|tenant| job.shape.tenant.as_deref() == Some(tenant));
         let unique = self.unique.as_deref().is_none_or(|unique| job.extras().unique.as_deref() == Some(unique));
-        let worker = self
-            .worker
-            .as_deref()
-            .is_none_or(|worker| job.lease().is_some_and(|lease| &*lease.holder.worker == worker));
+        let latest_worker = || job.latest_worker().filter(|_| self.includes_past_leases || job.lease().is_some());
+        let worker = self.worker.as_deref().is_none_or(|worker| latest_worker() == Some(worker));
         let is_wanted = (job.is_current() || !self.only_current) && (job.archived || !self.only_archived);
         is_wanted && queue && status && state && tenant && unique && worker
     }

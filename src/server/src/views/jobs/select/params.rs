@@ -66,6 +66,7 @@ impl SelectorParams {
         }
 
         Ok(JobSelector {
+            includes_past_leases: self.state.is_some() || !statuses.is_empty(),
             member_scope,
             only_current: member_scope.is_some() && self.group.is_none(),
             states: self.state.as_deref().map(parse_states).transpose()?.unwrap_or_default(),

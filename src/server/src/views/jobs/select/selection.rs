@@ -95,6 +95,10 @@ impl Purpose {
         !matches!(self, Self::Show | Self::Logs | Self::Wait)
     }
 
+    fn needs_unleased_jobs(self) -> bool {
+        matches!(self, Self::Rerun | Self::Retry | Self::Unhold | Self::Edit | Self::Archive)
+    }
+
     /// Archiving never changes which jobs make up a batch, but a deletion must not reach further than its user expects.
     fn covers_archived_members(self) -> bool {
         matches!(self, Self::Show | Self::Logs | Self::Wait | Self::Rerun | Self::Retry)
@@ -131,6 +135,7 @@ impl Selection {
         if has_default_states && covered.len() < Status::ALL.len() {
             selector.statuses = covered;
         }
+        selector.includes_past_leases |= purpose.needs_unleased_jobs();
 
         Self { selector, purpose, only_diverged: false, form, has_default_states, requester }
     }
