@@ -184,6 +184,24 @@ fn restart_from_step_with_pending_undo_needs_a_cancel_first() {
 }
 
 #[test]
+fn retry_by_selection_skips_child_with_pending_undo_after_its_parent_has_refunded() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    let order = start_order(&session, json!({}));
+    record(&session, &order, json!({"steps": [{"name": "ship", "type": "children", "jobs": [session.task(1)]}]}));
+    let child = claim_with_undos(&session);
+    record(&session, &child, json!({"undos": ["label"]}));
+    fail(&session, &child, false);
+    fail(&session, &order, true);
+    undo_all(&session, &["charge", "reserve"]);
+
+    piped_with_note(&cluster, "retry --state failed --filter 'id = 2'", "skipped 1 child job whose failure");
+    assert_eq!(session.status(2), "buried");
+    assert_eq!(session.get("/v1/failures?filter=id%3D2").ok()["groups"][0]["example"], 2);
+    assert_view(&cluster, "why 2", &["job 1 has received this failure", "raftq cancel 2"]);
+}
+
+#[test]
 fn retry_parent_starts_an_undone_child_over() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

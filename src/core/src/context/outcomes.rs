@@ -190,11 +190,13 @@ impl ApplyContext<'_> {
     }
 }
 
-/// Returns whether this failed job has steps left to undo. Always false below feature level 15.
+/// Returns whether a retry of this failed job would continue to undo its steps. Always false below feature level 15.
+///
+/// Pending undos do not suffice. After a bug in its handler, a job has not begun them, and a retry continues its work.
 fn has_failed_compensation(job: &Job) -> bool {
     let is_undoing = job.step_state().is_some_and(|state| state.is_undoing);
     let has_failed_step = job.workflow().is_some_and(|workflow| !workflow.failed_steps.is_empty());
-    (is_undoing && has_failed_step) || job.is_undoing() || job.pending_undos() > 0
+    (is_undoing && has_failed_step) || job.is_undoing()
 }
 
 fn outcome_of_deleted_job() -> ChildOutcome {

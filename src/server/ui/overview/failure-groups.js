@@ -74,5 +74,6 @@ export function causeFilter({ select }) {
  * @param {FailureVariant} [variant]
  */
 export function countedFilter(filter, variant) {
-  return [filter, variant?.filter, "failure_owner = null", "archived = false"].filter(Boolean).join(" and ");
+  const unhandled = "(failure_owner = null or pending_undos > 0)";
+  return [filter, variant?.filter, unhandled, "archived = false"].filter(Boolean).join(" and ");
 }

@@ -173,8 +173,10 @@ impl FailureGrouper<'_> {
 
     fn add(&mut self, rows: &dyn RowReader, mut parts: JobParts) {
         let job = &parts.job;
+        // A parent does not handle the pending undos of its child, which wait for an operator.
+        let is_handled_by_parent = job.failure_owner().is_some() && job.pending_undos() == 0;
         // A retry by selection skips these jobs, so a group must not count them.
-        let is_handled = job.failure_owner().is_some() || read::is_superseded(rows, job);
+        let is_handled = is_handled_by_parent || read::is_superseded(rows, job);
         if !self.is_in_time_range(job) || is_handled || !self.added.insert(job.id) {
             return;
         }

@@ -271,10 +271,16 @@ fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
             "the job has undone its steps, so start over with `raftq retry {id} --from {step}` or `raftq rerun {id}`"
         );
     }
+
+    let undo = if job.has_failed() && job.pending_undos() > 0 {
+        format!(", or undo its steps with `raftq cancel {id}`")
+    } else {
+        String::new()
+    };
     if let Some(parent) = job.failure_owner() {
         return format!(
             "job {parent} has received this failure, and a retry of this job alone does not change that; see `raftq why \
-             {parent}`"
+             {parent}`{undo}"
         );
     }
 
@@ -288,11 +294,6 @@ fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
     }
 
     let first = if history::has_failed_dependency(rows, job) { "retry the dependency first, and then " } else { "" };
-    let undo = if job.has_failed() && job.pending_undos() > 0 {
-        format!(", or undo its steps with `raftq cancel {id}`")
-    } else {
-        String::new()
-    };
     format!("{first}retry the job with `raftq retry {id}`{undo}")
 }
 
