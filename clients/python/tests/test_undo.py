@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import datetime
+import functools
 import pathlib
 import sys
 import threading
@@ -424,12 +425,51 @@ def test_undo_sees_the_values_that_its_step_saw(flows: Flows) -> None:
             cart["items"].append(item)
             task.step(f"variable-{item}", int, undo=lambda: unbook())  # noqa: PLW0108
             task.step(f"argument-{item}", len, cart, undo=lambda cart: undone.append("".join(cart["items"])))
-            task.step(f"captured-{item}", int, undo=lambda: undone.append("".join(cart["items"]).upper()))
+        for item in "c":
+            label = item.upper()
+            task.step(f"derived-{item}", int, undo=lambda: undone.append(label))  # noqa: B023
         booking: str = task.step("unbound", str, "booking", undo=lambda _: undone.append(booking))
         task.wait_for("approval")
 
     until(suspended_at(flows.start(order).job, "approval").cancel(), status="canceled")
-    assert undone == ["booking", "AB", "ab", "b", "A", "a", "a"]
+    assert undone == ["booking", "C", "ab", "b", "a", "a"]
+
+
+def test_undo_in_another_asyncio_task_sees_its_turn_of_the_loop(flows: Flows) -> None:
+    async def order() -> None:
+        steps = current_task().aio
+        for item in "ab":
+            await asyncio.gather(steps.step(item, int, undo=lambda: flows.effect(item)))  # noqa: B023
+        await steps.step("ship", sold_out)
+
+    assert failure(flows.start(order)).reason == "step_failed"
+    assert flows.effects == ["b", "a"]
+
+
+@pytest.mark.parametrize("state", ["charge_id", "ids", "record", "partial", "response"])
+def test_undo_that_reads_what_the_handler_sets_later_fails(flows: Flows, state: str) -> None:
+    def order() -> None:
+        task = current_task()
+        charge_id = None
+        ids: list[str] = []
+        record: dict[str, str] = {}
+        undos: dict[str, Callable[[], object]] = {
+            "charge_id": lambda: charge_id and flows.effect(charge_id),
+            "ids": lambda: [flows.effect(each) for each in ids],
+            "record": lambda: flows.effect(record.get("id")),
+            "partial": functools.partial(flows.effects.extend, ids),
+            "response": lambda: flows.effect(response),
+        }
+        response: str = task.step("charge", lambda: "ch-1", undo=undos[state])
+        charge_id = record["id"] = response
+        ids.append(response)
+        response = task.step("pack", lambda: "parcel")
+        task.step("ship", sold_out)
+
+    error = failure(flows.start(order)).error
+    assert "has changed since its step was called" in error
+    assert state in error
+    assert flows.effects == []
 
 
 def test_undo_that_would_use_an_earlier_result_is_refused(flows: Flows) -> None:

@@ -1,17 +1,25 @@
-"""Gives an undo the values that its step saw, although it runs only after the handler has moved on."""
+"""Gives an undo the values that its step saw, although it runs only after the handler has moved on.
+
+If the handler has since changed what the undo has captured, the undo could mean either value, and fails. A variable that only the
+next turn of a loop changes is not ambiguous.
+"""
 
 from __future__ import annotations
 
 import dis
 import inspect
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
-from types import CellType, CodeType, FunctionType
-from typing import Any
+from types import CellType, CodeType, FrameType, FunctionType
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from ..outcomes import Fail
 from .rejection import INVALID_STEP
+
+if TYPE_CHECKING:
+    from ..task import Task
 
 UNBOUND = object()
 #: How far to follow functions that capture other functions, which can form a cycle.
@@ -22,8 +30,12 @@ USE_RESULT = "give the undo a parameter `result` for the step's result, and pass
 class Captures:
     """What the undos of one run have captured."""
 
-    def __init__(self) -> None:
+    def __init__(self, task: Task) -> None:
+        self._task = task
         self._unbound: dict[tuple[CodeType, int], CellType] = {}
+        #: The captured variables that have no value yet, and the first values of those that have received one since.
+        self._awaited: dict[int, CellType] = {}
+        self._first_values: dict[int, Any] = {}
         #: The latest copy of each object, which the steps of a loop share until the object changes.
         self._copies: dict[int, Any] = {}
 
@@ -32,9 +44,7 @@ class Captures:
         if not isinstance(undo, FunctionType):
             return None
         code = undo.__code__
-        frame = inspect.currentframe()
-        while frame is not None and code not in frame.f_code.co_consts:
-            frame = frame.f_back
+        frame = next((frame for frame in self._frames() if code in frame.f_code.co_consts), None)
 
         for name, cell in zip(code.co_freevars, undo.__closure__ or ()):
             if _contents(cell) is UNBOUND:
@@ -43,15 +53,27 @@ class Captures:
                 return name
         return None
 
-    def remember(self, value: Any, depth: int = FUNCTION_DEPTH, variable: str | None = None) -> Callable[[], Any]:
-        """Returns a function that returns `value` as it is now. That is the same object, unless it has changed since."""
+    def note_first_values(self) -> None:
+        """Must run before each step, whose result could replace that of an earlier step in the same variable."""
+        for key in [key for key, cell in self._awaited.items() if _contents(cell) is not UNBOUND]:
+            self._first_values[key] = self._awaited.pop(key).cell_contents
+
+    def remember_call(
+        self, function: Any, args: Sequence[Any], kwargs: Mapping[str, Any], depth: int = FUNCTION_DEPTH, label: str | None = None
+    ) -> Callable[[], Callable[..., Any]]:
+        """Like `_remember`, for a function with its arguments."""
+        earlier = self._remember(function, depth, "an argument of `partial`")
+        values = [self._remember(arg, 0, label) for arg in args]
+        keywords = {name: self._remember(arg, 0, label) for name, arg in kwargs.items()}
+        return lambda: partial(earlier(), *(arg() for arg in values), **{name: arg() for name, arg in keywords.items()})
+
+    def _remember(self, value: Any, depth: int, label: str | None) -> Callable[[], Any]:
+        """Returns a function that returns `value` as it is now. Only the step's own arguments have no `label`, and no guard."""
         if type(value) is partial:
-            function, args = self.remember(value.func, depth), [self.remember(arg, 0) for arg in value.args]
-            keywords = {name: self.remember(arg, 0) for name, arg in value.keywords.items()}
-            return lambda: partial(function(), *(arg() for arg in args), **{name: arg() for name, arg in keywords.items()})
+            return self.remember_call(value.func, value.args, value.keywords, depth, label)
         if type(value) is FunctionType and depth:
             cells = zip(value.__code__.co_freevars, value.__closure__ or ())
-            return partial(_rebind, value, [self.remember(_contents(cell), depth - 1, name) for name, cell in cells])
+            return partial(_rebind, value, [self._remember_cell(value.__code__, name, cell, depth - 1) for name, cell in cells])
 
         copy = self._copies.get(id(value), UNBOUND)
         if type(value) not in (dict, list, tuple, set):
@@ -61,44 +83,97 @@ class Captures:
                 copy = self._copies[id(value)] = _copy(value)
             except RuntimeError:  # The data has a cycle, or belongs to another thread.
                 copy = value
-        return lambda: value if _is_equal(copy, value) else copy if variable is None else _guard(copy, value, variable)
+        return lambda: value if _is_equal(copy, value) else copy if label is None else _Guard(copy, value, label)
+
+    def _remember_cell(self, code: CodeType, name: str, cell: CellType, depth: int) -> Callable[[], CellType | None]:
+        """The returned function returns `None` if the variable is ambiguous."""
+        value = _contents(cell)
+        if value is UNBOUND:
+            self._awaited[id(cell)] = cell
+            return lambda: cell if _is_equal(self._first_values.get(id(cell), _contents(cell)), _contents(cell)) else None
+
+        owners = (frame for frame in self._frames() if name in frame.f_code.co_cellvars and code in _nested(frame.f_code))
+        is_final = next((_last_assignment(frame.f_code, name) < frame.f_lasti for frame in owners), False)
+        earlier = self._remember(value, depth, f"the variable {name!r}")
+
+        def restore() -> CellType | None:
+            if not (is_final or _is_equal(value, _contents(cell))):
+                return None
+            restored = earlier()
+            return cell if restored is _contents(cell) else CellType(restored)
+
+        return restore
+
+    def _frames(self) -> Iterator[FrameType]:
+        """Yields the callers of the step, and then the handler's coroutines, which can await it from another asyncio task."""
+        frame = inspect.currentframe()
+        while frame is not None:
+            yield frame
+            frame = frame.f_back
+
+        coroutine: Any = self._task.asyncio_task and self._task.asyncio_task.get_coro()
+        while getattr(coroutine, "cr_frame", None) is not None:
+            yield coroutine.cr_frame
+            coroutine = coroutine.cr_await
 
 
 class _Guard:
-    """The earlier contents of a captured list or dict. An item that has changed, such as `ids[-1]`, could mean either value."""
+    """Replaces a captured container that has changed. The undo can add to it, and read the items that have not changed."""
 
-    latest: Any
-    variable: str
+    def __init__(self, earlier: Any, latest: Any, label: str) -> None:
+        self._earlier = earlier
+        self._latest = latest
+        self._label = label
 
     def __getitem__(self, key: Any) -> Any:
-        earlier = super().__getitem__(key)  # type: ignore[misc]
         with suppress(LookupError):
-            if _is_equal(earlier, self.latest[key]):
-                return earlier
-            if isinstance(self, dict) and type(earlier) is list:
-                return _guard(earlier, self.latest[key], self.variable)
-        cause = f"it reads the item {key!r} in the variable {self.variable!r}, which has changed since its step was called"
-        raise Fail(INVALID_STEP, f"cannot run the undo: {cause}; {USE_RESULT}", retryable=False)
+            earlier, latest = self._earlier[key], self._latest[key]
+            if _is_equal(earlier, latest):
+                return latest
+            if type(self._earlier) is type(earlier) is type(latest) is dict:
+                return _Guard(earlier, latest, self._label)
+        _stop(f"the item {key!r} in {self._label}")
 
+    def __setitem__(self, key: Any, value: Any) -> None:
+        self._latest[key] = value
 
-class _GuardedList(_Guard, list[Any]):
-    def pop(self, index: Any = -1) -> Any:
-        item = self[index]
-        del self[index]
-        return item
-
-
-class _GuardedDict(_Guard, dict[Any, Any]):
     def get(self, key: Any, default: Any = None) -> Any:
-        return self[key] if key in self else default  # noqa: SIM401  This is that method.
+        return self[key] if key in self._earlier or key in self._latest else default
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._latest, name) if name in ("add", "append", "extend", "update") else _stop(self._label)
+
+    def _read(self, *_: object) -> NoReturn:
+        _stop(self._label)
+
+    __contains__ = __eq__ = __hash__ = __iter__ = __len__ = __repr__ = _read
 
 
-def _guard(earlier: Any, latest: Any, variable: str) -> Any:
-    if type(earlier) not in (list, dict):
-        return earlier
-    guard: _Guard = _GuardedList(earlier) if type(earlier) is list else _GuardedDict(earlier)
-    guard.latest, guard.variable = latest, variable
-    return guard
+def _stop(what: str, /, *_args: object, **_kwargs: object) -> NoReturn:
+    cause = f"it reads {what}, which has changed since its step was called"
+    raise Fail(INVALID_STEP, f"cannot run the undo: {cause}; {USE_RESULT}", retryable=False)
+
+
+def _nested(code: CodeType) -> Iterator[CodeType]:
+    for inner in code.co_consts:
+        if isinstance(inner, CodeType):
+            yield inner
+            yield from _nested(inner)
+
+
+@lru_cache(maxsize=1024)
+def _last_assignment(code: CodeType, name: str) -> float:
+    """Returns the offset of the last assignment other than by `for`, or infinity if an inner function assigns the variable."""
+    if any(name in inner.co_freevars and _last_assignment(inner, name) >= 0 for inner in _nested(code)):
+        return math.inf
+    offset = -1
+    source = ""
+    for instruction in dis.get_instructions(code):
+        if not instruction.opname.startswith(("STORE_", "UNPACK_", "EXTENDED_")):
+            source = instruction.opname
+        elif instruction.opname == "STORE_DEREF" and instruction.argval == name and source != "FOR_ITER":
+            offset = instruction.offset
+    return offset
 
 
 @lru_cache(maxsize=1024)
@@ -110,12 +185,16 @@ def _target(code: CodeType, offset: int) -> str | None:
     return None
 
 
-def _rebind(function: FunctionType, values: list[Callable[[], Any]]) -> FunctionType:
-    earlier = [(cell, value()) for cell, value in zip(function.__closure__ or (), values)]
-    cells = tuple(cell if value is UNBOUND or value is _contents(cell) else CellType(value) for cell, value in earlier)
-    if all(new is old for new, (old, _) in zip(cells, earlier)):
+def _rebind(function: FunctionType, restorers: list[Callable[[], CellType | None]]) -> Callable[..., Any]:
+    cells: list[CellType] = []
+    for name, restore in zip(function.__code__.co_freevars, restorers):
+        if (cell := restore()) is None:
+            return partial(_stop, f"the variable {name!r}")
+        cells.append(cell)
+
+    if all(new is old for new, old in zip(cells, function.__closure__ or ())):
         return function
-    rebound = FunctionType(function.__code__, function.__globals__, function.__name__, function.__defaults__, cells)
+    rebound = FunctionType(function.__code__, function.__globals__, function.__name__, function.__defaults__, tuple(cells))
     rebound.__kwdefaults__ = function.__kwdefaults__
     vars(rebound).update(vars(function))
     return rebound

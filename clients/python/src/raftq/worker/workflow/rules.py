@@ -101,7 +101,7 @@ class RunRules(ABC):
         #: The steps that the handler has called.
         self.names: set[str] = set()
         self._default_scope = HandlerScope(task.title)
-        self._captures = Captures()
+        self._captures = Captures(task)
 
     @abstractmethod
     def notify(self) -> None:
@@ -369,6 +369,7 @@ class RunRules(ABC):
             raise Suspended
 
         self.names.add(name)
+        self._captures.note_first_values()
         if record is not None or name in self.position.passed:
             self._held_updates.clear()
         self.position.missing.pop(name, None)
@@ -406,7 +407,7 @@ class RunRules(ABC):
             self.reject(step.name, f"its undo uses the variable {name!r}, which still has an earlier value; {USE_RESULT}")
 
         function = partial(undo, *args, **kwargs)
-        step.undo = self._captures.remember(function) if self.is_undoing else lambda: function
+        step.undo = self._captures.remember_call(undo, args, kwargs) if self.is_undoing else lambda: function
         stored = self.history.steps.get(step.name)
         step.must_declare_undo = stored is None or stored.undo not in ("pending", "done")
 
