@@ -6,9 +6,13 @@ import asyncio
 import contextlib
 import dataclasses
 import datetime
+import decimal
+import pathlib
 import re
 import sys
 import threading
+import time
+import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -132,6 +136,22 @@ def test_steps_of_every_type_run_once_and_keep_their_types(flows: Flows) -> None
     assert flows.effects == [1, 2, 3, 4]
     with pytest.raises(raftq.Finished):
         pending.job.send_signal("vote")
+
+
+def test_step_without_annotation_keeps_standard_types_in_a_replay(flows: Flows) -> None:
+    nested = {"price": decimal.Decimal("1.10"), "files": [{pathlib.Path("a")}, b"\xff"], "wait": datetime.timedelta(1)}
+    functions: list[Callable[[], object]] = [uuid.uuid4, datetime.datetime.now, datetime.date.today, time.time, lambda: nested]
+
+    def parent() -> None:
+        flows.effect([current_task().step(f"step-{number}", function) for number, function in enumerate(functions)])
+        if current_task().attempt == 1:
+            raise raftq.Snooze(0)
+
+    flows.start(parent).get(60)
+    first, replayed = flows.effects
+    assert list(map(type, first)) == [uuid.UUID, datetime.datetime, datetime.date, float, dict]
+    assert repr(first[-1]) == repr(nested)
+    assert repr(replayed) == repr(first)
 
 
 def test_broad_catch_cannot_undo_suspension_or_retry(flows: Flows) -> None:

@@ -91,6 +91,26 @@ class FunctionValues:
     def decode_result(self, data: Any) -> Any:
         return self._decode(RESULT, data)
 
+    def encode_step_result(self, value: Any) -> Any:
+        """Like `encode_result`, but the standard library's types need no annotation."""
+        try:
+            return self.encode_result(value)
+        except TypeError:
+            from .._codec import tagged  # noqa: PLC0415
+
+            with suppress(TypeError):
+                return tagged.encode(value)
+            raise
+
+    def decode_step_result(self, data: Any, is_typed: bool) -> Any:
+        if is_typed:
+            return self.decode_result(data)
+        if not _results.is_marked(data):
+            return data
+        from .._codec import tagged  # noqa: PLC0415
+
+        return tagged.decode(data)
+
     def encode_plain_kind(self, slot: Slot, value: Any) -> Any:
         """Encodes the payload or the result of a plain kind."""
         return self._convert(slot, value, is_plain_kind=True).data

@@ -117,8 +117,8 @@ class RunRules(ABC):
             self._add_undo(step, kwargs.pop("undo"), args, kwargs)
 
         values = self.client.functions.result_codec(function)
-        step.rebuild = [lambda data, is_typed: values.decode_result(data) if is_typed else data]
-        step.encode_result = values.encode_result
+        step.rebuild = [values.decode_step_result]
+        step.encode_result = values.encode_step_result
         step.code = partial(function, *args, **kwargs)
         step.is_async = inspect.iscoroutinefunction(function)
         step.options = options

@@ -1,0 +1,57 @@
+"""Stores values of the standard library's types without an annotation, by naming each value's type.
+
+Only the result of a step uses this form, because its function is often a lambda or `uuid.uuid4`, which nobody can annotate. The
+names select from a fixed table, so stored data never imports anything.
+"""
+
+from __future__ import annotations
+
+import datetime
+import decimal
+import pathlib
+import uuid
+from typing import Any
+
+from .._results import MARK, is_marked
+from .base import SCALARS, Encoding, file_path
+from .parts import difference
+from .plain import json_copy
+
+TYPES = (bytes, datetime.date, datetime.datetime, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID)
+CONVERTERS = {**{kind.__name__: SCALARS[kind] for kind in TYPES}, "Path": file_path(pathlib.Path)}
+NAMES: dict[type, str] = {**{kind: kind.__name__ for kind in TYPES}, type(pathlib.Path()): "Path"}
+SETS = {"set": set, "frozenset": frozenset}
+TAGGED = "tagged"
+
+
+def encode(value: Any) -> Any:
+    """Returns the marked JSON form. Raises `TypeError` unless `decode` builds an equal value from it."""
+    stored = {MARK: TAGGED, "value": json_copy(value, _tag)}
+    if difference(value, decode(stored)) is not None:
+        raise TypeError("the value would arrive changed")
+    return stored
+
+
+def decode(data: Any) -> Any:
+    if isinstance(data, list):
+        return list(map(decode, data))
+    if not isinstance(data, dict):
+        return data
+
+    name = data[MARK] if is_marked(data) else None
+    if name == TAGGED:
+        return decode(data["value"])
+    if name in SETS:
+        return SETS[name](decode(data["value"]))
+    if name in CONVERTERS:
+        return CONVERTERS[name].decode(data["value"])
+    return {key: decode(item) for key, item in data.items()}
+
+
+def _tag(value: Any) -> Any:
+    kind = type(value)
+    if kind in SETS.values():
+        return {MARK: kind.__name__, "value": list(value)}
+    if kind not in NAMES:
+        raise TypeError(f"{kind.__name__} needs an annotation")
+    return {MARK: NAMES[kind], "value": CONVERTERS[NAMES[kind]].encode(value, Encoding())}
