@@ -15,6 +15,7 @@ from local_cluster import Cluster
 
 import raftq
 import raftq.aio
+from raftq.testing import Node
 
 
 def fail_next(client: raftq.Client, queue: str, kind: str = "body") -> None:
@@ -41,6 +42,13 @@ def test_array_above_request_limit_is_split(mock: Mock) -> None:
     assert group.name == "sweep"
     assert len(group.jobs) == 10_001
     assert mock.requests[1].body["jobs"] == [{"kind": "sum", "groups": ["sweep", ANY], "meta": {"raftq_index": 10_000}}]
+
+
+def test_group_above_request_size_is_split(node: Node) -> None:
+    client = node.client()
+    client.before_submit(lambda spec: spec.update(args="x" * 500_000))
+    group = client.submit_group([{"kind": "sum"}] * 35)
+    assert len({job.id for job in group.jobs}) == 35
 
 
 @pytest.mark.parametrize(("indexes", "error"), [([], ValueError), ("1-3", TypeError), ([0.5], TypeError)])

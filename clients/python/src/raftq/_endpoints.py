@@ -6,7 +6,7 @@ import functools
 import json
 import logging
 import uuid
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
 from ._codec.plain import json_copy
@@ -23,6 +23,9 @@ T = TypeVar("T")
 # The server's limit for a long poll.
 WAIT_MS_MAX = 60_000
 PAGE = 1000
+# The server's limits for one submission, less the bytes around the list of jobs.
+JOBS_PER_REQUEST = 10_000
+JOB_BYTES_PER_REQUEST = (16 << 20) - 64
 # The number of distinct limit warnings to remember, so that each is logged only once.
 WARNINGS_REMEMBERED = 1024
 
@@ -71,9 +74,28 @@ def submit_all(specs: Iterable[Mapping[str, Any]], once: bool = False) -> Reques
     return _batch(specs, atomic=True, once=once)
 
 
+def submit_in_parts(specs: Iterable[Mapping[str, Any]]) -> Iterator[Request[list[Submitted | ApiError]]]:
+    """Yields as few atomic requests as the server's limits allow."""
+    jobs: list[bytes] = []
+    size = 0
+    for spec in specs:
+        job = to_json(serialize_spec(spec))
+        if jobs and (len(jobs) == JOBS_PER_REQUEST or size + len(job) > JOB_BYTES_PER_REQUEST):
+            yield _encoded_batch(jobs, atomic=True, once=False)
+            jobs = []
+            size = 0
+        jobs.append(job)
+        size += len(job) + len(b",")
+    if jobs:
+        yield _encoded_batch(jobs, atomic=True, once=False)
+
+
 def _batch(specs: Iterable[Mapping[str, Any]], atomic: bool, once: bool) -> Request[list[Submitted | ApiError]]:
     # Encode each spec immediately, because a generator may mutate the same object for its next item.
-    jobs = [to_json(serialize_spec(spec)) for spec in specs]
+    return _encoded_batch([to_json(serialize_spec(spec)) for spec in specs], atomic, once)
+
+
+def _encoded_batch(jobs: list[bytes], atomic: bool, once: bool) -> Request[list[Submitted | ApiError]]:
     body = b'{"jobs":[%b],"atomic":%b,"once":%b}' % (b",".join(jobs), to_json(atomic), to_json(once))
     return Request("POST", "/v1/jobs", body, _results, headers=parent_header())
 

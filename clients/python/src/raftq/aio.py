@@ -144,14 +144,15 @@ class Client(PicklableClient):
     async def submit_array(self, indexes: Iterable[int], /, *, group: str | None = None, **spec: Unpack[SubmitOptions]) -> Group:
         """Submits one job per index, for example `submit_array(range(100), shell="./run $RAFTQ_INDEX")`, and returns the group.
 
-        Commands read the index from `RAFTQ_INDEX`, and Python workers from `task.index`. Each batch of 10,000 is atomic.
+        Commands read the index from `RAFTQ_INDEX`, and Python workers from `task.index`. Up to 10,000 jobs in 16 MiB are atomic.
         """
         return await self.submit_group(array_specs(spec, indexes), group=group)
 
     async def submit_group(self, specs: Iterable[Mapping[str, Any]], *, group: str | None = None) -> Group:
         """Submits different jobs as one group. The default name is the first spec's first group, or else a generated name."""
         array = JobArray(specs, group)
-        jobs = [job for batch in array.batches() for job in await self.submit_all(batch)]
+        parts = endpoints.submit_in_parts(self._hooks.apply_all(array.specs()))
+        jobs = [self._submitted(result) for part in parts for result in endpoints.raise_first_error(await self.call(part))]
         if not jobs:
             for name in {array.group, array.own_group}:
                 await self.call(endpoints.start_batch_if_absent(name))

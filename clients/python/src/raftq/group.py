@@ -31,8 +31,6 @@ else:
 
     R = TypeVar("R")  # Only type checkers need the default, which requires Python 3.13.
 
-# The server's limit for one submission.
-JOBS_PER_REQUEST = 10_000
 # The delay between checks while all members wait for other jobs, because a long poll returns immediately in that state.
 BLOCKED_POLL_S = 0.5
 # Starts the name of a group that has only the jobs of one submission. The server omits such groups from its list.
@@ -335,10 +333,8 @@ class JobArray:
         #: The group that has only these jobs, because a reused name includes its earlier jobs.
         self.own_group = f"{SUBMISSION_GROUP_PREFIX}{uuid.uuid4().hex}" if named else self.group
 
-    def batches(self) -> Iterator[list[Spec]]:
-        """Yields the specs of each request."""
-        for start in range(0, len(self._specs), JOBS_PER_REQUEST):
-            yield [self._in_group(spec) for spec in self._specs[start : start + JOBS_PER_REQUEST]]
+    def specs(self) -> Iterator[Spec]:
+        return map(self._in_group, self._specs)
 
     def _in_group(self, spec: Mapping[str, Any]) -> Spec:
         groups = dict.fromkeys([*(spec.get("groups") or ()), self.group, self.own_group])
