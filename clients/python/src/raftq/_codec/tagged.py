@@ -13,12 +13,18 @@ import uuid
 from typing import Any
 
 from .._results import MARK, is_marked
-from .base import SCALARS, Encoding, file_path
+from .base import SCALARS, Converter, Encoding, file_path
 from .parts import difference
 from .plain import json_copy
+from .times import DateTime, Time
 
 TYPES = (bytes, datetime.date, datetime.datetime, datetime.time, datetime.timedelta, decimal.Decimal, uuid.UUID)
-CONVERTERS = {**{kind.__name__: SCALARS[kind] for kind in TYPES}, "Path": file_path(pathlib.Path)}
+CONVERTERS: dict[str, Converter] = {
+    **{kind.__name__: SCALARS[kind] for kind in TYPES if kind in SCALARS},
+    "datetime": DateTime(names_zones=True),
+    "time": Time(),
+    "Path": file_path(pathlib.Path),
+}
 NAMES: dict[type, str] = {**{kind: kind.__name__ for kind in TYPES}, type(pathlib.Path()): "Path"}
 SETS = {"set": set, "frozenset": frozenset}
 TAGGED = "tagged"
