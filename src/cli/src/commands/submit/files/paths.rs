@@ -12,6 +12,8 @@ const PATTERNS: [&str; 6] = ["*", "?", "$", "{", "%j", "%a"];
 const NOT_EXPANDED: &str = "a path takes only a table's placeholders, so name each file, or their directory";
 /// Their files belong to the machine, so neither its upgrade nor a submission from another machine repeats any work.
 const SYSTEM_DIRECTORIES: [&str; 6] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin", "/dev", "/proc"];
+/// Unlike the rest of `/dev`, this is scratch space for users.
+const SHARED_MEMORY: &str = "/dev/shm";
 
 pub struct Paths {
     /// The submitting directory.
@@ -36,8 +38,9 @@ impl Paths {
     /// Like [`Self::resolve`], but returns `None` for a file of the operating system.
     pub fn resolve_user_file(&mut self, directory: Option<&str>, path: &str) -> Option<Arc<str>> {
         let resolved = self.resolve(directory, path);
-        let is_system_file = SYSTEM_DIRECTORIES.iter().any(|system| Path::new(&*resolved).starts_with(system));
-        (!is_system_file).then_some(resolved)
+        let is_below = |parent: &str| Path::new(&*resolved).starts_with(parent);
+        let is_user_file = is_below(SHARED_MEMORY) || !SYSTEM_DIRECTORIES.into_iter().any(is_below);
+        is_user_file.then_some(resolved)
     }
 
     /// Returns the path for a message.
@@ -123,6 +126,8 @@ mod tests {
         let mut paths = Paths::default();
 
         assert!(paths.resolve_user_file(None, "/usr/local/bin/fit").is_some());
+        assert!(paths.resolve_user_file(Some("/dev/shm/project"), "fit.py").is_some());
         assert_eq!(paths.resolve_user_file(None, "/bin/sh"), None);
+        assert_eq!(paths.resolve_user_file(None, "/dev/stdin"), None);
     }
 }
