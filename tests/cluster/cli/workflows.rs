@@ -148,6 +148,7 @@ fn results_read_all_pages_and_report_missing_results() {
     let unfinished = bash(&cluster, "raftq results -g many");
     assert_eq!(unfinished.code, 1);
     assert_eq!(unfinished.stdout.lines().count(), 1001);
+    assert!(unfinished.stdout.lines().all(|line| line.contains(r#""state":""#)));
     assert_contains(&unfinished.stderr, &["no result for 1001 of 1001 jobs"]);
 
     let write = r#"--shell 'printf "[\n12345678901234567890123]" > $RAFTQ_RESULT_FILE'"#;

@@ -55,7 +55,6 @@ pub struct InputsArgs {
 /// The fields that the JSON of a result has beyond those that scripts rely on.
 #[derive(Clone, Copy)]
 struct ResultFields {
-    state: bool,
     params: bool,
 }
 
@@ -92,11 +91,11 @@ pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
 
     let source = Source::select(&args.select);
 
-    print(context, source, ResultFields { state: context.output.is_json(), params: args.params }).await
+    print(context, source, ResultFields { params: args.params }).await
 }
 
 pub async fn inputs(context: &CliContext, args: InputsArgs) -> CliResult {
-    print(context, Source::inputs_of(args.id)?, ResultFields { state: true, params: args.params }).await
+    print(context, Source::inputs_of(args.id)?, ResultFields { params: args.params }).await
 }
 
 /// Exits with 1 unless every result is available, so that a script cannot mistake a partial list for a complete list.
@@ -120,11 +119,7 @@ async fn print(context: &CliContext, source: Source, shown: ResultFields) -> Cli
             }
 
             if let Some(fields) = result.raw.as_object_mut() {
-                fields.retain(|name, _| match name.as_str() {
-                    "state" => shown.state,
-                    "index" | "params" => shown.params,
-                    _ => true,
-                });
+                fields.retain(|name, _| shown.params || !matches!(name.as_str(), "index" | "params"));
             }
             context.output.json(&result.raw)?;
         }
