@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use raftq_api::spec::exec_args::format_command_line;
 use regex::Regex;
 
-use super::{JobArgs, row_requests::fixed};
+use super::{JobArgs, placeholders::shell_text_position, row_requests::fixed};
 use crate::error::CliError;
 
 /// A quoted format of `date` with cron's escape. Outside quotes, the shell removes the backslash, and other programs
@@ -21,6 +21,11 @@ impl JobArgs {
                 r"`date` would print the backslash of `\%`, which only cron removes; write `%`, or to keep the backslash, use --shell with '+\''%F'",
             ));
         }
+        if let Some(argument) = unexpanded_variable(&self.command) {
+            return Err(CliError::usage(format!(
+                "the program would receive `{argument}` as it is, because only a shell expands variables; use --shell"
+            )));
+        }
         if self.body.as_deref() == Some("-") {
             return Err(CliError::usage("invalid --body: for standard input, use --body @-; for the text, --text -"));
         }
@@ -31,4 +36,14 @@ impl JobArgs {
         }
         self.script().map_or(Ok(()), |script| script.check().map_err(CliError::usage))
     }
+}
+
+/// Returns an argument that names one of raftq's variables in a command without a shell. An argument with spaces can be
+/// code for a program that starts its own shell.
+fn unexpanded_variable(command: &[String]) -> Option<&String> {
+    if shell_text_position(command).is_some() {
+        return None;
+    }
+    let mut words = command.iter().filter(|argument| !argument.contains(char::is_whitespace));
+    words.find(|word| word.contains("$RAFTQ_") || word.contains("${RAFTQ_"))
 }

@@ -133,6 +133,8 @@ fn flags_that_would_be_misread_are_rejected() {
     for (line, part) in [
         ("--time 1:00:00 -- true", "--time-limit"),
         ("--body -", "--body @-"),
+        ("-- ./fit '$RAFTQ_INDEX'", "use --shell"),
+        ("-- ./fit '--out=part-${RAFTQ_INDEX}.csv'", "use --shell"),
         (r"-- date -u '+\%F'", "only cron"),
         (r#"--shell 'tar cf $(date +"day-\%F").tar .'"#, "only cron"),
     ] {
@@ -140,6 +142,8 @@ fn flags_that_would_be_misread_are_rejected() {
     }
     for line in [
         "--time 1h -- true",
+        "-- sh -c './fit-$RAFTQ_INDEX'",
+        "-- flock lock -c './fit $RAFTQ_INDEX'",
         "--time 1:00:00 --time-limit 2h -- true",
         r#"--shell 'echo "$(date -d "+1 day" +\%F)" "50\%"'"#,
         r"-- sh -c 'date +\%F'",
