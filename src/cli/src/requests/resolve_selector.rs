@@ -31,8 +31,18 @@ pub async fn read_jobs(
 
 /// Returns the selected IDs without duplicates.
 pub async fn resolve_ids(context: &CliContext, selection: &SelectorArgs) -> Result<Vec<u64>, CliError> {
-    let jobs = read_jobs(context, selection, &[Field::Id]).await?;
-    Ok(jobs.iter().map(|job| job.id.0).collect())
+    let mut selected = Vec::new();
+    for ids in selection.id_chunks(PAGE_MAX) {
+        let query = JobListQuery { ids, fields: Some(Field::join(&[Field::Id])), ..selection.properties() };
+        // A record takes kilobytes even if it has only an ID, so none may outlive its page.
+        let pages = context.list_jobs::<JobRecord>(query).map_ok(page_ids);
+        selected.extend(pages.try_concat().await?);
+    }
+    Ok(selected)
+}
+
+fn page_ids(jobs: Vec<JobRecord>) -> Vec<u64> {
+    jobs.into_iter().map(|job| job.id.0).collect()
 }
 
 /// Like [`resolve_ids`], but a selection without IDs, states or statuses matches only unfinished jobs.
