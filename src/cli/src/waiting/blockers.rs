@@ -137,24 +137,23 @@ pub fn suspended_blocker_message(id: u64, blocker: u64) -> String {
 fn retry_message(jobs: &[JobJson]) -> Option<(String, String)> {
     let mut retrying = jobs.iter().filter(|job| job.state() == Some(JobState::Retrying));
     let first = retrying.next().filter(|_| is_for_people())?.id();
-    let subject = match retrying.count() {
-        0 => format!("job {first} is"),
-        others => format!("job {first} and {others} more are"),
-    };
+    let subject = subject(first, retrying.next().is_some());
     Some((JobState::Retrying.name().to_owned(), format!("{subject} retrying after a failure; see `raftq failures`")))
 }
 
 /// Maps each wait reason to a message that includes the ID of one affected job.
 fn wait_reason_messages(jobs: &[JobJson]) -> BTreeMap<String, String> {
-    let mut by_reason: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+    let mut by_reason: BTreeMap<String, Vec<u64>> = BTreeMap::new();
     for job in jobs.iter().filter(|job| job.status == JobStatus::Queued && !job.wait_messages().is_empty()) {
-        by_reason.entry(job.wait_messages().join("; ")).or_insert((job.id(), 0)).1 += 1;
+        by_reason.entry(job.wait_messages().join("; ")).or_default().push(job.id());
     }
-    let sentence = |reason: &str, (first, count)| match count {
-        1 => format!("job {first} is waiting: {reason}"),
-        count => format!("job {first} and {} more are waiting: {reason}", count - 1),
-    };
-    by_reason.into_iter().map(|(reason, jobs)| (reason.clone(), sentence(&reason, jobs))).collect()
+    let sentence = |reason: &str, ids: &[u64]| format!("{} waiting: {reason}", subject(ids[0], ids.len() > 1));
+    by_reason.into_iter().map(|(reason, ids)| (reason.clone(), sentence(&reason, &ids))).collect()
+}
+
+/// Gives no count, because a check reads only one page of the jobs.
+fn subject(first: u64, has_others: bool) -> String {
+    if has_others { format!("job {first} and others are") } else { format!("job {first} is") }
 }
 
 #[cfg(test)]
@@ -177,6 +176,6 @@ mod tests {
             waiting_job(6, &["no worker"]),
         ];
         let reported: Vec<String> = wait_reason_messages(&jobs).into_values().collect();
-        assert_eq!(reported, ["job 3 and 1 more are waiting: no worker", "job 5 is waiting: paused; full"]);
+        assert_eq!(reported, ["job 3 and others are waiting: no worker", "job 5 is waiting: paused; full"]);
     }
 }

@@ -9,7 +9,7 @@ use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{
-        format::{RenderContext, Style, pluralize, sanitize_line},
+        format::{RenderContext, Style, sanitize_line},
         humanize,
         vocabulary::{state_label, state_name},
         waits,
@@ -105,9 +105,9 @@ async fn print_for_terminal(context: &CliContext, response: &WhyResponse) -> Res
         text += &render("Root cause: job", &root, state(&root), render_context);
     }
 
+    // The node lists only the first root causes, so their number is unknown.
     if roots.len() > ROOT_CAUSES_MAX {
-        let more = pluralize((roots.len() - ROOT_CAUSES_MAX) as u64, "more root cause");
-        text += &format!("{more}: `raftq why {} --json`\n", response.id);
+        text += "The job has more root causes. `raftq failures` groups the failed jobs by cause.\n";
     }
     Ok(context.output.raw(text.as_bytes())?)
 }
