@@ -153,7 +153,9 @@ impl Search<'_> {
             let word = word.as_deref().unwrap_or("0");
             let is_interpreter = INTERPRETERS.iter().any(|known| known.names.contains(&name_of(word)));
             let is_number = word.starts_with(|char: char| char.is_ascii_digit() || char == '{') && !word.contains('/');
-            let is_value = follows_option && !word.starts_with("./") && !is_interpreter;
+            let is_uv_script =
+                wrapper == "uv" && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py");
+            let is_value = follows_option && !word.starts_with("./") && !is_interpreter && !is_uv_script;
 
             if word.starts_with('-') || word == "run" || is_assignment(word) || is_number || is_value {
                 let has_value = word.contains('=') || word.ends_with(|char: char| char.is_ascii_digit() || char == '}');
@@ -161,7 +163,7 @@ impl Search<'_> {
                     "xargs" => matches!(word, "-a" | "-d" | "-E" | "-I"),
                     _ => word.starts_with('-') && word != "--" && !has_value,
                 };
-            } else if wrapper == "uv" && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py") {
+            } else if is_uv_script {
                 return self.add(word);
             } else {
                 return self.command(&arguments[position..], stdin);
@@ -255,6 +257,7 @@ mod tests {
             ("bash -euo pipefail fit.sh data", "./fit.sh"),
             ("N=$RANDOM .venv/bin/python3.12 -u -W ignore fit.py data", "./.venv/bin/python3.12,./fit.py"),
             ("env A=1 timeout -k 5 1h srun -p gpu uv run fit.py", "./fit.py"),
+            ("uv run --script a.py; uv run --with pandas --frozen b.py data.py", "./a.py,./b.py"),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
             ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl", "./fit.pl"),
