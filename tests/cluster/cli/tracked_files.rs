@@ -61,6 +61,18 @@ fn submit_with_changed_input_or_missing_output_runs_only_that_row() {
 }
 
 #[test]
+fn submit_with_an_output_in_its_input_directory_compares_only_the_other_files() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "mkdir results && echo 1 > results/a.csv");
+    let submit = "raftq submit -g all --key all --wait --input results --output results/all \
+                  --shell 'echo merge >> runs; cat results/*.csv > results/all'";
+    assert_eq!(runs(&cluster, submit), "merge");
+
+    assert_eq!(runs(&cluster, submit), "");
+    assert_eq!(runs(&cluster, &format!("echo 2 > results/b.csv && {submit}")), "merge");
+}
+
+#[test]
 fn submit_after_editing_a_script_outside_the_directory_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "(mkdir -p sub && cd sub && raftq submit -g fit --key fit --wait --shell 'sh < ../fit.sh')";

@@ -133,10 +133,14 @@ impl Upstream<'_, '_> {
     /// Fails if the submission writes an input without an order, because the reader could then see either version.
     pub fn check_other_writers(&mut self, path: &str) -> Result<(), String> {
         let writers = self.writers;
-        let mut lines = writers.outputs.covering(path).chain(writers.outputs.inside(path));
+        let position = self.position;
+
+        // The digest of a directory leaves out the outputs in it, so a job can write next to the files that it reads.
+        let inside = writers.outputs.inside(path).filter(|line| **line != position);
+        let mut lines = writers.outputs.covering(path).chain(inside);
         let Some(&writer) = lines.find(|line| !self.has_line(**line)) else { return Ok(()) };
 
-        Err(match writers.jobs[writer].line.filter(|_| writer != self.position) {
+        Err(match writers.jobs[writer].line.filter(|_| writer != position) {
             Some(line) => format!("line {line} writes to it, so add a dependency on that job"),
             None => "the job also writes to it, so separate its outputs from its inputs".to_owned(),
         })
