@@ -107,7 +107,7 @@ fn fail_step_undoes_and_allows_only_a_restart_before_the_undone_steps() {
     undo_all(&session, &["charge", "reserve"]);
     let job = session.job(1);
     assert_eq!([&job["state"], &job["fail_reason"], &job["error_line"]], ["failed", "step_failed", "no boxes"]);
-    assert_view(&cluster, "why 1", &["raftq retry 1 --from reserve"]);
+    assert_view(&cluster, "why 1", &["raftq rerun 1", "at or before reserve"]);
     assert_view(&cluster, "show 1", &["charge run undone"]);
 
     for command in ["raftq retry 1", "raftq retry --failed", "raftq retry 1 --from charge"] {

@@ -265,10 +265,13 @@ fn describe_retry(rows: &dyn RowReader, job: &Job) -> String {
     if job.is_winding_down() {
         return format!("continue the undos with `raftq retry {id}`, or give them up with `raftq cancel --force {id}`");
     }
+    // The first undone step is not always safe to retry from, because an earlier step can have chosen an ID that is now void.
     if let Some(step) = job.undone_step() {
         let step = format_command_line([&**step]);
         return format!(
-            "the job has undone its steps, so start over with `raftq retry {id} --from {step}` or `raftq rerun {id}`"
+            "the job has undone its steps, so start over with `raftq rerun {id}`, or with `raftq retry {id} --from \
+             STEP` at or before {step}, which keeps the results of earlier steps. The steps are {}",
+            list_steps(rows, job)
         );
     }
 
