@@ -57,7 +57,7 @@ def run_all(run: RunState, stop: BaseException | None, wait: Await) -> BaseExcep
         result = run.task.record(encode_call("record", steps, {**fields, "undos": undos}))
         if not result["ok"]:
             raise outcome_of_rejection(ApiError.of(result["error"]))
-        fields["since"] = result["steps"].get("version") or fields["since"]
+        fields["since"] = (result.get("steps") or {}).get("version") or fields["since"]
         run.task.claimed["job"]["failures"] = result.get("failures", run.task.failures)
 
     try:

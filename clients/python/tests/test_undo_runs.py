@@ -1,0 +1,27 @@
+"""An undo run performs every undo for its own step, or stops."""
+
+from __future__ import annotations
+
+import pathlib
+
+from test_runtime import App
+from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
+from test_undo import TRIP
+from test_workflows import failure
+
+LARGE_RESULTS = """
+@task
+def export():
+    steps = raftq.current_task()
+    for name in "ab":
+        steps.step(name, lambda: "x" * 900_000, undo=lambda result: effect(len(result)))
+    steps.step("upload", lambda: 1 / 0)
+"""
+
+
+def test_undos_of_steps_with_large_results_all_run_in_a_child_process(app: App, tmp_path: pathlib.Path) -> None:
+    tasks = app.load(TRIP + LARGE_RESULTS)
+    app.start()
+
+    assert failure(tasks.export.delay()).reason == "step_failed"
+    assert (tmp_path / "effects").read_text().split() == ["900000", "900000"]
