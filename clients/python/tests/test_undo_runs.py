@@ -6,8 +6,11 @@ import pathlib
 
 from test_runtime import App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
-from test_undo import TRIP
-from test_workflows import failure
+from test_step_outcomes import flows as flows  # noqa: PLC0414  Makes the fixture available.
+from test_undo import TRIP, sold_out
+from test_workflows import Flows, failure
+
+from raftq import current_task
 
 LARGE_RESULTS = """
 @task
@@ -25,3 +28,16 @@ def test_undos_of_steps_with_large_results_all_run_in_a_child_process(app: App, 
 
     assert failure(tasks.export.delay()).reason == "step_failed"
     assert (tmp_path / "effects").read_text().split() == ["900000", "900000"]
+
+
+def test_undo_that_only_describes_a_call_fails_job_and_holds_back_earlier_undos(flows: Flows) -> None:
+    refund = flows.define(int)
+
+    def order() -> None:
+        task = current_task()
+        task.step("reserve", int, undo=lambda: flows.effect("release"))
+        task.step("charge", int, undo=refund.with_args)
+        task.step("ship", sold_out)
+
+    assert "its undo returns a call" in failure(flows.start(order)).error
+    assert flows.effects == []

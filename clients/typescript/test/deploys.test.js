@@ -174,6 +174,17 @@ describe("deploys", { concurrency: true }, () => {
     assert.deepEqual(undone, [["acme", "parcel"]]);
   });
 
+  test("undo_that_only_returns_a_request_fails_the_job_and_holds_back_earlier_undos", async (t) => {
+    const undone = [];
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      await job.step("reserve", nothing, { undo: () => undone.push("reserve") });
+      await job.step("charge", nothing, { undo: () => flow.with("refund") });
+      await job.step("ship", decline);
+    });
+    await assert.rejects((await raftq.submit(flow)).result(), { error: /its undo returns a request/ });
+    assert.deepEqual(undone, []);
+  });
+
   test("await_step_that_lost_a_race_diverges_instead_of_undoing", async (t) => {
     const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
       const steps = { approval: job.waitFor("approval"), limit: job.sleep("limit", 1) };

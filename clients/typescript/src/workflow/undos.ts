@@ -1,9 +1,11 @@
 /** Collects the undos that the handler's calls supply, and puts them in order. */
 
+import { JobDefinition, type JobRequest } from "../definition.js";
 import type { UndoOptions } from "../worker/handler.js";
 import { StepAction } from "./action.js";
 import { undoName } from "./encode.js";
 import { decodeOutcome, type StepHistory } from "./history.js";
+import { misuse } from "./rules.js";
 
 export class Undos {
   /** The steps that have, or might have, a pending undo for which the handler has supplied no code, latest first. */
@@ -36,7 +38,12 @@ export class Undos {
 
     const code = async (): Promise<void> => {
       const outcome = stored?.status === "success" ? decodeOutcome(stored) : {};
-      await undo((outcome as { value?: unknown }).value as never);
+      const returned = await undo((outcome as { value?: unknown }).value as never);
+      if ((returned as JobRequest | undefined)?.definition instanceof JobDefinition) {
+        throw misuse(
+          `cannot undo step "${name}": its undo returns a request, which runs nothing; pass it to submitAll`,
+        );
+      }
     };
     this.#supplied.push({ name, action: new StepAction(this.owner, undoName(name), code, {}) });
   }

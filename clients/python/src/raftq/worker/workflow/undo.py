@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from ..._transport.clock import now
 from ...errors import ApiError
 from ..task import Fail, Interrupted, _ms
+from .child_job import ChildJob
 from .divergence import Diverged, list_steps
 from .methods import Suspended, Undone
 from .rejection import INVALID_STEP, outcome_of_rejection
@@ -78,11 +79,12 @@ def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Awai
     undo = Step(f"undo({step.name})", "run", None)
     started_at = now()
     arguments = {"result": run.value_of(step) if step.status == "success" else None} if step.undo_takes_result else {}
+    result = None
     try:
         with run.inside(undo):
             result = function(**arguments)
             if inspect.isawaitable(result):
-                wait(result)
+                result = wait(result)
     except Suspended:
         undo.has_nested_step = True
     except SystemExit as error:
@@ -90,6 +92,9 @@ def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Awai
 
     if undo.has_nested_step:
         raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: its undo calls a step; use plain code there", retryable=False)
+    if isinstance(result, ChildJob):
+        cause = "its undo returns a call, which runs nothing; call the function, or submit it with `delay`"
+        raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: {cause}", retryable=False)
     if run.may_have_stopped_partway:
         raise Interrupted
     undo.encode({"wall_ms": _ms(now() - started_at)})
