@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import pathlib
 
+import pytest
 from test_runtime import App
 from test_runtime import app as app  # noqa: PLC0414  Makes the fixture available.
 from test_step_outcomes import flows as flows  # noqa: PLC0414  Makes the fixture available.
@@ -41,3 +43,18 @@ def test_undo_that_only_describes_a_call_fails_job_and_holds_back_earlier_undos(
 
     assert "its undo returns a call" in failure(flows.start(order)).error
     assert flows.effects == []
+
+
+@pytest.mark.parametrize("method", ["step", "call", "all"])
+def test_undo_of_steps_gathered_from_a_loop_sees_its_own_item(flows: Flows, method: str) -> None:
+    child = flows.define(int)
+    work = {"step": int, "call": child.with_args(), "all": [child.with_args()]}[method]
+
+    async def order() -> None:
+        steps = current_task().aio
+        start = getattr(steps, method)
+        await asyncio.gather(*[start(item, work, undo=lambda: flows.effect(item)) for item in "abc"])  # noqa: B023
+        await steps.step("ship", sold_out)
+
+    assert failure(flows.start(order)).reason == "step_failed"
+    assert sorted(flows.effects) == ["a", "b", "c"]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Optional, overload
 
 from ...spec import USE_UNDO
 from ..outcomes import _seconds
+from .captures import pin_variables
 from .step import Step, StepOptions
 
 if TYPE_CHECKING:
@@ -64,13 +65,17 @@ class Branches:
     def step(self, name: str, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> Branch: ...
 
     def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Branch:
+        if "undo" in kwargs:
+            kwargs["undo"] = pin_variables(kwargs["undo"])
         return Branch(name, lambda run: run.run_step(name, function, args, kwargs, self._options))
 
     def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]], *, undo: Undo = None) -> Branch:
         children = list(jobs)
+        undo = pin_variables(undo)
         return Branch(name, lambda run: run.children(name, children, undo, is_single=False))
 
     def call(self, name: str, job: ChildJob[Any] | Mapping[str, Any], *, undo: Undo = None) -> Branch:
+        undo = pin_variables(undo)
         return Branch(name, lambda run: run.children(name, [job], undo, is_single=True))
 
     def sleep(self, name: str, duration: float | timedelta) -> Branch:

@@ -9,7 +9,7 @@ from __future__ import annotations
 import dis
 import inspect
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from functools import lru_cache, partial
 from types import CellType, CodeType, FrameType, FunctionType
@@ -25,6 +25,18 @@ UNBOUND = object()
 #: How far to follow functions that capture other functions, which can form a cycle.
 FUNCTION_DEPTH = 3
 USE_RESULT = "give the undo a parameter `result` for the step's result, and pass other values as arguments"
+
+
+def pin_variables(undo: Any) -> Any:
+    """Detaches an undo from the caller's loop, which can move on before a coroutine or a branch of a race enters its step."""
+    if type(undo) is not FunctionType:
+        return undo
+
+    def pin(name: str, cell: CellType) -> CellType:
+        value = _contents(cell)
+        return CellType(value) if value is not UNBOUND and _is_final(undo.__code__, name, _callers()) else cell
+
+    return _rebind(undo, [partial(pin, name, cell) for name, cell in zip(undo.__code__.co_freevars, undo.__closure__ or ())])
 
 
 class Captures:
@@ -92,8 +104,7 @@ class Captures:
             self._awaited[id(cell)] = cell
             return lambda: cell if _is_equal(self._first_values.get(id(cell), _contents(cell)), _contents(cell)) else None
 
-        owners = (frame for frame in self._frames() if name in frame.f_code.co_cellvars and code in _nested(frame.f_code))
-        is_final = next((_last_assignment(frame.f_code, name) < frame.f_lasti for frame in owners), False)
+        is_final = _is_final(code, name, self._frames())
         earlier = self._remember(value, depth, f"the variable {name!r}")
 
         def restore() -> CellType | None:
@@ -106,10 +117,7 @@ class Captures:
 
     def _frames(self) -> Iterator[FrameType]:
         """Yields the callers of the step, and then the handler's coroutines, which can await it from another asyncio task."""
-        frame = inspect.currentframe()
-        while frame is not None:
-            yield frame
-            frame = frame.f_back
+        yield from _callers()
 
         coroutine: Any = self._task.asyncio_task and self._task.asyncio_task.get_coro()
         while getattr(coroutine, "cr_frame", None) is not None:
@@ -152,6 +160,19 @@ class _Guard:
 def _stop(what: str, /, *_args: object, **_kwargs: object) -> NoReturn:
     cause = f"it reads {what}, which has changed since its step was called"
     raise Fail(INVALID_STEP, f"cannot run the undo: {cause}; {USE_RESULT}", retryable=False)
+
+
+def _callers() -> Iterator[FrameType]:
+    frame = inspect.currentframe()
+    while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def _is_final(code: CodeType, name: str, frames: Iterable[FrameType]) -> bool:
+    """Returns whether only the next turn of a loop can assign a variable that `code` has captured."""
+    owners = (frame for frame in frames if name in frame.f_code.co_cellvars and code in _nested(frame.f_code))
+    return next((_last_assignment(frame.f_code, name) < frame.f_lasti for frame in owners), False)
 
 
 def _nested(code: CodeType) -> Iterator[CodeType]:

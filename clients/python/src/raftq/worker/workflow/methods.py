@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import threading
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Mapping
 from contextlib import suppress
 from datetime import timedelta
 from functools import partial
@@ -131,6 +131,8 @@ class _BlockingSteps(_Steps):
 
 
 class _AsyncSteps(_Steps):
+    # The methods that take an undo are not `async def`, because they must see its variables before the caller's loop moves on.
+
     @overload
     async def step(self, name: str, function: Callable[..., Awaitable[T]], /, *args: Any, undo: Undo, **kwargs: Any) -> T: ...
 
@@ -143,9 +145,9 @@ class _AsyncSteps(_Steps):
     @overload
     async def step(self, name: str, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs) -> T: ...
 
-    async def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+    def step(self, name: str, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Coroutine[Any, Any, Any]:
         """Like `Task.step`, but awaits the function's result if that is awaitable."""
-        return await _call_async(self._run, self._branches.step(name, function, *args, **kwargs))
+        return _call_async(self._run, self._branches.step(name, function, *args, **kwargs))
 
     @overload
     async def all(self, name: str, jobs: Iterable[ChildJob[T]], *, undo: Undo = None) -> list[T]: ...
@@ -153,13 +155,13 @@ class _AsyncSteps(_Steps):
     @overload
     async def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]], *, undo: Undo = None) -> list[Any]: ...
 
-    async def all(self, name: str, jobs: Iterable[Any], *, undo: Undo = None) -> Any:
+    def all(self, name: str, jobs: Iterable[Any], *, undo: Undo = None) -> Coroutine[Any, Any, Any]:
         """See `Task.all`."""
-        return await _call_async(self._run, self._waits.all(name, jobs, undo=undo))
+        return _call_async(self._run, self._waits.all(name, jobs, undo=undo))
 
-    async def call(self, name: str, job: ChildJob[Result] | Mapping[str, Any], *, undo: Undo = None) -> Result:
+    def call(self, name: str, job: ChildJob[Result] | Mapping[str, Any], *, undo: Undo = None) -> Coroutine[Any, Any, Result]:
         """See `Task.call`."""
-        return cast("Result", await _call_async(self._run, self._waits.call(name, job, undo=undo)))
+        return _call_async(self._run, self._waits.call(name, job, undo=undo))
 
     async def sleep(self, name: str, duration: float | timedelta) -> None:
         """See `Task.sleep`."""
