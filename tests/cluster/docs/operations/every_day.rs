@@ -42,13 +42,16 @@ fn rolling_restart_and_transfer_interrupt_no_job() {
 
 #[test]
 fn full_shutdown_and_restart_lose_no_job() {
-    let [drain, pause, backup, stop, resume, open] = commands("Shut down all machines");
+    let [pause, drain, backup, stop, open, resume] = commands("Shut down all machines");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
+    let is_drained = || site.cluster.client().get("/v1/drain").ok()["drained"] == true;
     traffic.wait_for_progress();
+
+    site.run(1, &pause);
+    assert!(!is_drained(), "the last jobs cannot submit others");
     site.run(1, &drain);
     traffic.wait_for_rejection("drained");
-    site.run(1, &pause);
     site.run(1, &backup);
     let acknowledged = traffic.acknowledged().len();
     (1..=3).for_each(|machine| drop(site.run(machine, &stop)));
@@ -57,8 +60,9 @@ fn full_shutdown_and_restart_lose_no_job() {
     [1, 2].iter().for_each(|machine| site.start(*machine));
     site.start_worker();
     site.cluster.settle();
-    site.run(1, &resume);
     site.run(1, &open);
+    assert!(!is_drained(), "the first jobs cannot submit others");
+    site.run(1, &resume);
     traffic.wait_for_progress();
     site.start(3);
     traffic.finish(&site.cluster).assert_consistent(&["drained"], once);
