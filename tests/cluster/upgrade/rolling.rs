@@ -88,7 +88,7 @@ fn rolling_upgrade_from_latest_release_keeps_replicas_identical() {
 
 /// A job runs the new CLI as soon as its machine has the package, which is before any node restarts.
 #[test]
-fn read_results_from_nodes_of_latest_release_succeeds() {
+fn run_cli_against_nodes_of_latest_release_succeeds() {
     let Some((cluster, _)) = released_cluster(LATEST_RELEASE) else { return };
     let session = Session::new(&cluster, "q");
     let spec = session.task_with(1, json!({"retries": 0, "params": {"size": "small"}}));
@@ -102,6 +102,10 @@ fn read_results_from_nodes_of_latest_release_succeeds() {
     assert_eq!(read("raftq results -q q --state succeeded")["result"], json!({"loss": 0.5}));
     let export = bash_ok(&cluster, "raftq list -q q --format csv -o id,params,result,error");
     assert_eq!(export, "id,size,loss,error\n1,small,0.5,\n2,small,,bad\n");
+
+    // Those nodes reject a tenant in a plan.
+    let submit = || bash_ok(&cluster, "echo true | raftq submit -q q --tenant acme --once --commands -");
+    assert_eq!([submit(), submit()], ["3\n", "3\n"]);
 }
 
 struct StopOnDrop<'a>(&'a AtomicBool);

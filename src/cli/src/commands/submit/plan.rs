@@ -125,8 +125,9 @@ pub async fn compare(
 
         let mut response = match send(context, group, &request).await {
             // Nodes of 0.15.0 reject this field, and their tenants share derived keys.
-            Err(CliError::Rejected(error))
-                if error.code == "invalid" && request.rows.iter().any(|row| row.tenant.is_some()) =>
+            Err(error)
+                if error.rejection().is_some_and(|rejection| rejection.code == "invalid")
+                    && request.rows.iter().any(|row| row.tenant.is_some()) =>
             {
                 request.rows.iter_mut().for_each(|row| row.tenant = None);
                 send(context, group, &request).await?
