@@ -5,7 +5,16 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"strconv"
+	"strings"
 	"time"
+)
+
+const (
+	// blockedPollDelay applies while all members wait for other jobs, because a long poll returns immediately in that state.
+	blockedPollDelay = 500 * time.Millisecond
+	// The IDs of a page must fit in a request line of 8 KiB.
+	blockedPageSize = 400
 )
 
 // GroupInfo is a snapshot of the progress of a [Group].
@@ -52,21 +61,72 @@ func (c *Client) StartBatch(ctx context.Context, group string) error {
 	return c.transport.do(ctx, start, nil)
 }
 
-// WaitGroup blocks until a group has settled. Only ctx limits the wait, which continues through failovers and outages.
+// WaitGroup blocks until no member can run without a user's action. Only ctx limits the wait, which continues through
+// failovers and outages.
 func (c *Client) WaitGroup(ctx context.Context, name string) (*GroupInfo, error) {
+	info, err := c.waitGroup(ctx, name)
+	if err != nil && ctx.Err() != nil {
+		return nil, fmt.Errorf("raftq: cannot wait any longer for group %q: %w", name, ctx.Err())
+	}
+	return info, err
+}
+
+func (c *Client) waitGroup(ctx context.Context, name string) (*GroupInfo, error) {
 	path := fmt.Sprintf("%s?wait_ms=%d", groupPath(name), longPollDuration.Milliseconds())
 	poll := request{method: http.MethodGet, path: path, longPoll: longPollDuration, persistent: true, parentJob: runningJob(ctx)}
+	isStuck := false
 	for {
 		var record groupRecord
-		if err := c.transport.do(ctx, poll, &record); err != nil {
-			if ctx.Err() != nil {
-				return nil, fmt.Errorf("raftq: cannot wait any longer for group %q: %w", name, ctx.Err())
-			}
+		err := c.transport.do(ctx, poll, &record)
+		if err != nil {
 			return nil, err
 		}
-		if record.Settled {
+		if !record.Settled {
+			isStuck = false
+			continue
+		}
+		if record.Counts.Waiting == 0 || isStuck {
 			return record.toInfo(), nil
 		}
+
+		// A group also settles while its members wait for a job outside the group.
+		if isStuck, err = c.areBlockedMembersStuck(ctx, name); err != nil {
+			return nil, err
+		}
+		if !isStuck {
+			sleep(ctx, blockedPollDelay)
+		}
+	}
+}
+
+func (c *Client) areBlockedMembersStuck(ctx context.Context, name string) (bool, error) {
+	list := func(query string, page any) error {
+		read := request{method: http.MethodGet, path: "/v1/jobs?fields=id&" + query, persistent: true, parentJob: runningJob(ctx)}
+		return c.transport.do(ctx, read, page)
+	}
+
+	query := url.Values{"group": {name}, "members": {"batch"}, "status": {"blocked"}, "limit": {strconv.Itoa(blockedPageSize)}}
+	for {
+		var page jobPage[struct{ ID int64 }]
+		if err := list(query.Encode(), &page); err != nil {
+			return false, err
+		}
+
+		if len(page.Jobs) > 0 {
+			ids := make([]string, len(page.Jobs))
+			for index, job := range page.Jobs {
+				ids[index] = strconv.FormatInt(job.ID, 10)
+			}
+			var ended struct{ Stuck []struct{} }
+			err := list("status=success,error,canceled,buried&wait_ms=0&ids="+strings.Join(ids, ","), &ended)
+			if err != nil || len(ended.Stuck) < len(ids) {
+				return false, err
+			}
+		}
+		if page.Next == "" {
+			return true, nil
+		}
+		query.Set("after", page.Next)
 	}
 }
 

@@ -49,6 +49,21 @@ func TestWaitGroup_MaxFailsReached_HoldsTheRestAndRunsTheErrorCallback(t *testin
 	assertEqual(t, must(callback.Wait(e.ctx)), "alert")
 }
 
+func TestWaitGroup_BehindOutsideJobs_EndsWhenNoMemberCanRun(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	for _, input := range []string{"good", ""} {
+		e.submit("member", raftq.Group(e.queue), raftq.After(e.submit(input).ID))
+	}
+
+	counts := make(chan raftq.GroupCounts, 1)
+	go func() { counts <- must(e.client.WaitGroup(e.ctx, e.queue)).Counts }()
+	assertEqual(t, must(e.client.GroupInfo(e.ctx, e.queue)).Settled, true)
+	e.work(failOnEmpty)
+
+	assertEqual(t, <-counts, raftq.GroupCounts{Succeeded: 1, Waiting: 1})
+}
+
 func TestWork_ClaimedJob_HasTenantRetriesAndScheduledTime(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)

@@ -5,6 +5,7 @@ import type { FinalStatus } from "./definition.js";
 import { withQuery } from "./request.js";
 import { type JobOutcome, readOutcomes } from "./results.js";
 import { knownJobId, runningJobId } from "./running-job.js";
+import { pause } from "./signals.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
 import { checkOptionNames } from "./validate.js";
@@ -12,6 +13,16 @@ import type { WireGroup, WireResultPage } from "./wire.js";
 
 /** Bounds how long a frozen node can delay the result. */
 const POLL_MS = 10_000;
+/** The delay between checks while all members wait for other jobs, because a long poll returns immediately in that state. */
+const BLOCKED_POLL_MS = 500;
+/** The IDs of a page must fit in a request line of 8 KiB. */
+const BLOCKED_PAGE_JOBS = 400;
+
+interface IdPage {
+  jobs: { id: number }[];
+  next: string | null;
+  stuck?: unknown[];
+}
 
 export interface GroupInfo {
   name: string;
@@ -49,13 +60,18 @@ export class Group {
     await this.#api.send(new Call("POST", `${this.#path}/batches`, { body: "{}", parentJob: runningJobId() }), signal);
   }
 
-  /** Waits until the group has settled. A failed member causes no error, so check `outcome`. */
+  /** Waits until no member can run without a user's action. A failed member causes no error, so check `outcome`. */
   async wait(options: CallOptions = {}): Promise<GroupInfo> {
     checkOptionNames(options, ["signal"]);
+    let isStuck = false;
     for (;;) {
       const call = new Call("GET", `${this.#path}?wait_ms=${POLL_MS}`, { waitMs: POLL_MS, parentJob: knownJobId() });
       const group = await this.#api.sendPatiently<WireGroup>(call, options.signal);
-      if (group.settled) return toGroupInfo(group);
+      if (group.settled && (group.counts.waiting === 0 || isStuck)) return toGroupInfo(group);
+
+      // A group also settles while its members wait for a job outside the group.
+      isStuck = group.settled && (await this.#areBlockedMembersStuck(options.signal));
+      if (group.settled && !isStuck) await pause(BLOCKED_POLL_MS, options.signal);
     }
   }
 
@@ -74,6 +90,31 @@ export class Group {
       yield outcome;
     }
     if (isEmpty) await this.info(options);
+  }
+
+  async #areBlockedMembersStuck(signal: AbortSignal | undefined): Promise<boolean> {
+    const list = (query: Record<string, string | number | undefined>): Promise<IdPage> => {
+      const call = new Call("GET", withQuery("/v1/jobs", { ...query, fields: "id" }), { parentJob: knownJobId() });
+      return this.#api.sendPatiently<IdPage>(call, signal);
+    };
+
+    let after: string | undefined;
+    do {
+      const page = await list({
+        group: this.name,
+        members: "batch",
+        status: "blocked",
+        limit: BLOCKED_PAGE_JOBS,
+        after,
+      });
+      if (page.jobs.length > 0) {
+        const ids = page.jobs.map(({ id }) => id).join(",");
+        const { stuck = [] } = await list({ ids, status: "success,error,canceled,buried", wait_ms: 0 });
+        if (stuck.length < page.jobs.length) return false;
+      }
+      after = page.next ?? undefined;
+    } while (after !== undefined);
+    return true;
   }
 
   get #path(): string {

@@ -20,7 +20,7 @@ import { until } from "./support/until.js";
 const task = defineJob("task");
 const JOB = { id: 1, version: 1, status: "success", ops: [{ history: [], result: 7 }], outcome: { result: 7 } };
 /** Serves as a job, a list of jobs and a group. */
-const SUCCEEDED = JSON.stringify({ ...JOB, jobs: [JOB], settled: true, counts: {} });
+const SUCCEEDED = JSON.stringify({ ...JOB, jobs: [JOB], settled: true, counts: { waiting: 0 } });
 
 function connect(t, servers, options = {}) {
   const raftq = new Raftq({ servers, timeoutMs: 60_000, ...options });

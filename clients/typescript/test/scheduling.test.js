@@ -63,6 +63,20 @@ test("fail_in_a_group_with_max_fails_holds_the_rest_and_runs_the_error_callback"
   assert.equal(await callback.result(), "alert");
 });
 
+test("wait_for_a_group_behind_outside_jobs_ends_when_no_member_can_run", async (t) => {
+  const { raftq, name: group, task, work } = setUp(t);
+  const inputs = [task.with(1), task.with(null)];
+  await raftq.submitAll([...inputs, ...inputs.map((input) => task.with(2, { groups: [group], dependsOn: [input] }))]);
+
+  const waiting = raftq.group(group).wait();
+  assert.equal((await raftq.group(group).info()).settled, true);
+  work(failOnNull);
+
+  const { counts } = await waiting;
+  assert.equal(counts.succeeded, 1);
+  assert.equal(counts.waiting, 1);
+});
+
 test("fail_in_a_group_blocks_its_dependents_only_if_the_job_is_buried", async (t) => {
   const { raftq, name, task, work } = setUp(t);
   const submitFamily = (onFailure) =>

@@ -160,6 +160,26 @@ async fn fail_in_group_with_max_fails_holds_the_rest_and_runs_the_error_callback
 }
 
 #[tokio::test]
+async fn wait_for_group_behind_outside_jobs_ends_when_no_member_can_run() {
+    let node = start_node().await;
+    let client = node.client();
+    for number in [0, 1] {
+        let input = client.submit(Double(number)).await.unwrap();
+        client.submit(Double(2)).group("batch").after(input.id()).await.unwrap();
+    }
+
+    let work = async {
+        assert!(client.group("batch").await.unwrap().settled);
+        drain(&node, &picky_doubler(node.client())).await;
+    };
+    let (group, ()) = tokio::join!(client.wait_for_group("batch"), work);
+
+    let counts = group.unwrap().counts;
+    assert_eq!(counts.succeeded, 1);
+    assert_eq!(counts.waiting, 1);
+}
+
+#[tokio::test]
 async fn schedule_through_its_life_is_listed_run_and_deleted() {
     let node = start_node().await;
     let client = node.client();

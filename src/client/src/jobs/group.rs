@@ -1,13 +1,20 @@
 //! Reads the progress of a group of jobs, and waits for the group.
 
+use std::time::Duration;
+
 use raftq_api::{
-    GroupCountsView, StartBatchRequest, WallMs,
-    endpoints::{GroupQuery, ShowGroup, StartBatch},
+    Field, GroupCountsView, JobStatus, StartBatchRequest, WallMs,
+    endpoints::{GroupQuery, JobListQuery, JobListResponse, ListJobs, ShowGroup, StartBatch},
 };
 use serde::{Deserialize, Serialize};
 
-use super::waiter::{LONG_POLL, OUTAGE_PAUSE, is_outage};
+use super::waiter::{ENDED, LONG_POLL, OUTAGE_PAUSE, is_outage};
 use crate::{Client, ClientError, JobState, request::millis, running_job};
+
+/// The delay between checks while all members wait for other jobs, because a long poll returns immediately in that state.
+const BLOCKED_PAUSE: Duration = Duration::from_millis(500);
+/// The IDs of a page must fit in a request line of 8 KiB.
+const BLOCKED_PAGE_SIZE: usize = 400;
 
 /// How a group ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,7 +57,7 @@ pub struct GroupInfo {
     pub started_at: Option<WallMs>,
     pub last_finished_at: Option<WallMs>,
     pub outcome: Option<GroupOutcome>,
-    /// Whether no member can run without a user's action.
+    /// Whether no member is ready, delayed or running.
     pub settled: bool,
 }
 
@@ -67,19 +74,66 @@ impl Client {
         call.map_call(|call| call.sent_by_job(running_job::current())).execute().await
     }
 
-    /// Waits until a group has [settled](GroupInfo::settled). Waiting continues through failovers and outages.
+    /// Waits until no member can run without a user's action. Waiting continues through failovers and outages.
     pub async fn wait_for_group(&self, name: &str) -> Result<GroupInfo, ClientError> {
-        let query = GroupQuery { wait_ms: millis(LONG_POLL) };
         loop {
-            let poll = self.endpoint(ShowGroup(name.to_owned())).query(&query).waiting(LONG_POLL);
-            match poll.deadline(self.deadline() + LONG_POLL).fetch::<GroupInfo>().await {
-                Ok(group) if group.settled => return Ok(group),
-                Ok(_) => {}
+            match self.poll_group(name).await {
                 Err(error) if is_outage(&error) => {
                     tracing::warn!(group = name, %error, "cannot wait for the group; retrying");
                     tokio::time::sleep(OUTAGE_PAUSE).await;
                 }
-                Err(error) => return Err(error),
+                result => return result,
+            }
+        }
+    }
+
+    async fn poll_group(&self, name: &str) -> Result<GroupInfo, ClientError> {
+        let query = GroupQuery { wait_ms: millis(LONG_POLL) };
+        let mut is_stuck = false;
+        loop {
+            let poll = self.endpoint(ShowGroup(name.to_owned())).query(&query).waiting(LONG_POLL);
+            let group = poll.deadline(self.deadline() + LONG_POLL).fetch::<GroupInfo>().await?;
+            if group.settled && (group.counts.waiting == 0 || is_stuck) {
+                return Ok(group);
+            }
+
+            // A group also settles while its members wait for a job outside the group.
+            is_stuck = group.settled && self.are_blocked_members_stuck(name).await?;
+            if group.settled && !is_stuck {
+                tokio::time::sleep(BLOCKED_PAUSE).await;
+            }
+        }
+    }
+
+    async fn are_blocked_members_stuck(&self, name: &str) -> Result<bool, ClientError> {
+        let mut blocked = JobListQuery {
+            group: Some(name.to_owned()),
+            members: Some("batch".to_owned()),
+            status: Some(JobStatus::join(&[JobStatus::Blocked])),
+            fields: Some(Field::join(&[Field::Id])),
+            limit: Some(BLOCKED_PAGE_SIZE),
+            ..JobListQuery::default()
+        };
+
+        loop {
+            let page: JobListResponse = self.endpoint(ListJobs).query(&blocked).fetch().await?;
+            if !page.jobs.is_empty() {
+                let query = JobListQuery {
+                    ids: Some(page.jobs.iter().map(|job| job.id.to_string()).collect::<Vec<_>>().join(",")),
+                    status: Some(JobStatus::join(&ENDED)),
+                    fields: Some(Field::join(&[Field::Id])),
+                    wait_ms: Some(0),
+                    ..JobListQuery::default()
+                };
+                let ended: JobListResponse = self.endpoint(ListJobs).query(&query).fetch().await?;
+                if ended.stuck.len() < page.jobs.len() {
+                    return Ok(false);
+                }
+            }
+
+            blocked.after = page.next;
+            if blocked.after.is_none() {
+                return Ok(true);
             }
         }
     }

@@ -37,7 +37,7 @@ const ID_LIST_BYTES_MAX: usize = 7500;
 const ENCODED_COMMA: &str = "%2C";
 const OUTCOME_FIELDS: [Field; 6] =
     [Field::Id, Field::Status, Field::State, Field::FailReason, Field::ErrorLine, Field::Outcome];
-const ENDED: [JobStatus; 4] = [JobStatus::Success, JobStatus::Error, JobStatus::Canceled, JobStatus::Buried];
+pub(super) const ENDED: [JobStatus; 4] = [JobStatus::Success, JobStatus::Error, JobStatus::Canceled, JobStatus::Buried];
 
 #[derive(Default)]
 pub(crate) struct Waiter {
