@@ -66,6 +66,35 @@ def test_limits_of_a_call_add_to_those_of_its_function(client: raftq.Client, lim
     assert sync.using(limits=limits).spec()["limits"] == expected
 
 
+@pytest.mark.parametrize(
+    ("name", "value", "expected"),
+    [
+        ("timeout_s", datetime.timedelta(minutes=1), 60),
+        ("grace_s", datetime.timedelta(minutes=2), 120),
+        ("delay_ms", datetime.timedelta(seconds=-1), 0),
+        ("delay_ms", 49.9, 50),
+        ("run_at_ms", 1_800_000_000_000.4, 1_800_000_000_000),
+        ("backoff", {"base_ms": datetime.timedelta(seconds=1)}, {"base_ms": 1000}),
+    ],
+)
+def test_time_is_converted_to_the_unit_of_its_field(client: raftq.Client, name: str, value: Any, expected: Any) -> None:
+    options: dict[str, Any] = {name: value}
+    spec: Any = client.task("timed")(lambda: None).using(**options).spec()
+    assert spec[name] == expected
+
+
+def test_duration_as_start_time_raises(client: raftq.Client) -> None:
+    options: dict[str, Any] = {"run_at_ms": datetime.timedelta(hours=1)}
+    with pytest.raises(TypeError, match="use delay_ms"):
+        client.submit(sleep=0, **options)
+
+
+def test_start_time_of_a_call_replaces_the_delay_of_its_function(client: raftq.Client) -> None:
+    spec = client.task("remind", delay_ms=60_000)(lambda: None).using(run_at_ms=1_800_000_000_000).spec()
+    assert spec["run_at_ms"] == 1_800_000_000_000
+    assert "delay_ms" not in spec
+
+
 def test_chain_with_expired_step_fails(client: raftq.Client, node: Node) -> None:
     with node.connect(client):
         pending = chain(client, {}, {"expire_ms": 1000})

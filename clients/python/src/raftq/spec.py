@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import difflib
+import math
 from base64 import b64decode, b64encode
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
@@ -22,6 +23,7 @@ OnConflict = Literal["keep", "retry_failed", "skip_succeeded", "add_if_failed", 
 
 #: The key in `meta` for the array index of a job that is not a command, and therefore has no environment.
 INDEX_KEY = "raftq_index"
+SECONDS_FIELDS = frozenset({"timeout_s", "grace_s", "sleep", "seconds"})
 
 USE_UNDO = 'give each step its own undo instead, as in task.step("charge", charge, order, undo=refund)'
 
@@ -44,8 +46,8 @@ class Needs(TypedDict, total=False):
 class Backoff(TypedDict, total=False):
     """The delay before the first retry, and the maximum delay."""
 
-    base_ms: int
-    cap_ms: int
+    base_ms: int | timedelta
+    cap_ms: int | timedelta
 
 
 class Options(TypedDict, total=False):
@@ -77,7 +79,7 @@ class Options(TypedDict, total=False):
     lost_limit: int
     rerun_on_loss: bool
     lease_ms: int | timedelta
-    grace_s: float
+    grace_s: float | timedelta
     keep_output: bool
     meta: dict[str, Any]
     index: int
@@ -121,7 +123,7 @@ class FunctionOptions(Options, Shorthands, Timing, total=False):
     `cron` or `every_ms` makes a function periodic, with the fields of docs/guides/schedules.md.
     """
 
-    timeout_s: float
+    timeout_s: float | timedelta
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | list[type[BaseException]]
     unique_call: bool
     remove: bool
@@ -139,7 +141,7 @@ class Work(TypedDict, total=False):
     body: str | bytes
     argv: list[str]
     shell: str
-    sleep: float
+    sleep: float | timedelta
     cwd: str
     env: dict[str, str]
     stdin_file: str
@@ -147,7 +149,7 @@ class Work(TypedDict, total=False):
     stderr_file: str
     env_file: str
     run_as: str
-    timeout_s: float
+    timeout_s: float | timedelta
     max_ram_mb: int
 
 
@@ -237,15 +239,34 @@ def unknown_field(fields: Mapping[str, Any], *types: type) -> tuple[str, str] | 
 
 
 def times_to_ms(fields: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns the fields with each `timedelta` and `datetime` converted to milliseconds."""
-    for name, value in fields.items():
-        if isinstance(value, datetime) and name.endswith("_ms") and name != "run_at_ms":
+    """Returns the fields with each time as whole milliseconds, or as seconds if that is its field's unit."""
+    return {name: _in_unit(name, value) for name, value in fields.items()}
+
+
+def _in_unit(name: str, value: Any) -> Any:
+    if name.endswith("_ms"):
+        return _ms(name, value)
+    if name in SECONDS_FIELDS and isinstance(value, timedelta):
+        return value.total_seconds()
+    if name == "backoff" and isinstance(value, Mapping):
+        return times_to_ms(value)
+    return value
+
+
+def _ms(name: str, value: Any) -> Any:
+    if isinstance(value, datetime):
+        if name != "run_at_ms":
             raise TypeError(f"invalid {name}: expected a duration; pass a timedelta or milliseconds")
-    return {name: _ms(value) if isinstance(value, (timedelta, datetime)) else value for name, value in fields.items()}
+        value = value.timestamp() * 1000
+    elif isinstance(value, timedelta):
+        if name == "run_at_ms":
+            raise TypeError("invalid run_at_ms: expected a time; pass a datetime, or use delay_ms")
+        value = value.total_seconds() * 1000
 
-
-def _ms(time: timedelta | datetime) -> int:
-    return round((time.total_seconds() if isinstance(time, timedelta) else time.timestamp()) * 1000)
+    # A computed value can have a fraction, and can refer to a time that has passed.
+    if isinstance(value, float) and math.isfinite(value):
+        value = round(value)
+    return max(value, 0) if name in ("delay_ms", "expire_ms") and type(value) is int else value
 
 
 def decode_body(sent: Any) -> str | bytes | None:

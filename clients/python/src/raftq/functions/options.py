@@ -22,6 +22,7 @@ from .naming import job_name
 CLIENT_OPTIONS = ("retry_on", "unique_call", "remove")
 #: The fields of a decorator that a continuation does not get from its predecessor.
 NOT_INHERITED = ("kind", "groups", "delay_ms", "run_at_ms", "expire_ms")
+START_FIELDS = ("delay_ms", "run_at_ms")
 
 Invocation = dict[str, Any]
 
@@ -40,9 +41,8 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     if not (isinstance(limit, (int, float)) and limit > 0):
         raise ValueError(f"invalid timeout_s {limit!r}: expected a number of seconds")
 
-    # A deadline that was computed from a time can have a fraction, or can have passed.
-    if (expire_ms := validated.pop("expire_ms", None)) is not None:
-        validated["expire_ms"] = max(round(expire_ms), 0)
+    if validated.get("expire_ms") is None:
+        validated.pop("expire_ms", None)
 
     if isinstance(validated.get("retry_on"), list):
         validated["retry_on"] = tuple(validated["retry_on"])
@@ -58,7 +58,11 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
 
 def merge(declared: Mapping[str, Any], overrides: Mapping[str, Any]) -> dict[str, Any]:
     """Returns the options of a call. Its limits add to the declared ones, which only an empty list removes."""
-    merged = {**declared, **overrides}
+    # A call's start time replaces the declared one in either form.
+    has_start = any(overrides.get(name) is not None for name in START_FIELDS)
+    merged = {name: value for name, value in declared.items() if not (has_start and name in START_FIELDS)}
+    merged.update(overrides)
+
     old, new = declared.get("limits"), overrides.get("limits")
     if old and new is None:
         merged["limits"] = old
