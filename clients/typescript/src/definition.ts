@@ -76,7 +76,7 @@ export interface JobOptions {
   unique?: string | undefined;
   /** With `start`, the unique key becomes free as soon as the job starts. */
   uniqueUntil?: "start" | "end" | undefined;
-  /** Defaults to `keep`. With `replace` and a `delayMs`, repeated submissions are debounced. */
+  /** Defaults to `retry_failed`. With `replace` and a `delayMs`, repeated submissions are debounced. */
   onConflict?: ConflictPolicy | undefined;
   /** Limit groups that apply across all workers: `smtp:4` for four concurrent jobs, or `smtp:5/s` for a rate. */
   limits?: readonly string[] | undefined;
