@@ -31,6 +31,11 @@ const TABLE: &[Case] = &[
     case("raftq submit --file .", 2, 0, "is a directory"),
     case("raftq submit --file /dev/null", 0, 0, "there are no jobs in /dev/null"),
     case(": > empty.jsonl; raftq submit --key as --prune --file empty.jsonl", 2, 0, "names no group"),
+    case(": > empty.csv; raftq submit --table empty.csv -- true", 2, 0, "the table is empty"),
+    case("raftq submit --table - -- true < empty.csv", 0, 0, "there are no jobs"),
+    case("raftq submit --table <(:) -- true", 0, 0, "there are no jobs"),
+    case("raftq submit --table empty.jsonl -- true", 0, 0, "there are no jobs"),
+    case("echo n > header.csv; raftq submit --table header.csv -- true", 0, 0, "there are no jobs"),
     // All supported spec formats.
     case("raftq submit --file spec.json", 0, 1, ""),
     case("raftq submit --file list.json", 0, 2, ""),

@@ -30,6 +30,7 @@ pub struct InputFile {
     file: File,
     /// The position at which the input begins. `None` for a stream.
     start: Option<u64>,
+    is_stdin: bool,
 }
 
 impl InputFile {
@@ -46,7 +47,7 @@ impl InputFile {
             return Err(CliError::usage(format!("cannot read {name}: it is a directory; specify a file")));
         }
         let start = if kind.is_file() { file.stream_position().ok() } else { None };
-        Ok(Self { name, file, start })
+        Ok(Self { name, file, start, is_stdin })
     }
 
     /// The name for messages.
@@ -57,6 +58,11 @@ impl InputFile {
     /// Whether the input can be read only once.
     pub fn is_stream(&self) -> bool {
         self.start.is_none()
+    }
+
+    /// Whether the input is a regular file that the user has named, as opposed to `-` or a pipe.
+    pub fn is_named_file(&self) -> bool {
+        !self.is_stdin && !self.is_stream()
     }
 
     /// The number of bytes to read, if it is known.

@@ -171,7 +171,7 @@ pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
         (.., Some(file)) => {
             let input = InputFile::open(&file)?;
             let jobs = Box::new(TableJobs::read(&input, spec_args)?);
-            jobs.check_not_blank(context, &keys)?;
+            jobs.check_not_blank(context, &input, &keys)?;
             jobs.warnings().iter().for_each(|remark| context.output.note(remark));
             JobList::Table { input, jobs }
         }

@@ -102,8 +102,9 @@ impl TableJobs {
         Ok(jobs)
     }
 
-    /// Blank input usually means that the program that wrote it has failed. With keys, it could prune every row.
-    pub fn check_not_blank(&self, context: &CliContext, keys: &KeyArgs) -> Result<(), CliError> {
+    /// Blank input usually means that the program that wrote it has failed. With keys, it could prune every row. A
+    /// pipe has no name that tells its format, so it can also be JSON Lines without rows.
+    pub fn check_not_blank(&self, context: &CliContext, input: &InputFile, keys: &KeyArgs) -> Result<(), CliError> {
         if !self.table.is_blank {
             return Ok(());
         }
@@ -111,7 +112,7 @@ impl TableJobs {
         let mistake = CliError::usage(
             "the table is empty; a table without rows needs its column names, or a file name that ends in .jsonl",
         );
-        if keys.is_keyed() { Err(mistake) } else { context.warn_or_fail(mistake) }
+        if keys.is_keyed() || input.is_named_file() { Err(mistake) } else { context.warn_or_fail(mistake) }
     }
 
     pub fn count(&self) -> usize {
