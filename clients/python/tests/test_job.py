@@ -212,9 +212,11 @@ def test_dependency_on_unknown_group_or_without_outcome_is_rejected(client: raft
     assert client.submit(queue=queue, body="x", depends=[group.dependency()], groups=[queue]).refresh().status == "queued"
 
 
-def test_pause_unknown_queue_raises(client: raftq.Client, queue: str) -> None:
+def test_pause_or_resume_unknown_queue_raises(client: raftq.Client, queue: str) -> None:
     with pytest.raises(raftq.NotFound, match="cannot pause"):
         client.pause(queue)
+    with pytest.raises(raftq.NotFound, match="cannot resume"):
+        client.resume(queue)
 
 
 def test_output_is_complete(client: raftq.Client) -> None:

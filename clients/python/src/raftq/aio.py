@@ -290,15 +290,19 @@ class Client(PicklableClient):
 
     async def pause(self, queue: str, seconds: float | None = None) -> None:
         """Stops workers from claiming jobs from a queue, for `seconds` or until it is resumed. Can raise `NotFound`."""
-        if queue != "*" and not await self.call(endpoints.has_queue(queue)):
-            served = [name for worker in await self.workers() for name in worker.get("queues") or ()]
-            if queue not in served and queue not in await self.call(endpoints.pool_queues()):
-                raise NotFound(f"cannot pause queue {queue}: it has no job, worker or setting", {"queue": queue})
+        await self._require_queue("pause", queue)
         await self.call(endpoints.pause(queue, True, seconds))
 
     async def resume(self, queue: str) -> None:
-        """Resumes a paused queue."""
+        """Resumes a paused queue. Can raise `NotFound`."""
+        await self._require_queue("resume", queue)
         await self.call(endpoints.pause(queue, False))
+
+    async def _require_queue(self, action: str, queue: str) -> None:
+        if queue != "*" and not await self.call(endpoints.has_queue(queue)):
+            served = [name for worker in await self.workers() for name in worker.get("queues") or ()]
+            if queue not in served and queue not in await self.call(endpoints.pool_queues()):
+                raise NotFound(f"cannot {action} queue {queue}: it has no job, worker or setting", {"queue": queue})
 
     async def schedules(self) -> list[dict[str, Any]]:
         """Lists the schedules."""

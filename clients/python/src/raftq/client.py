@@ -386,15 +386,19 @@ class Client(BaseClient, PicklableClient):
 
     def pause(self, queue: str, seconds: float | None = None) -> None:
         """Stops workers from claiming jobs from a queue, for `seconds` or until it is resumed. Can raise `NotFound`."""
-        if queue != "*" and not self.call(endpoints.has_queue(queue)):
-            served = [name for worker in self.workers() for name in worker.get("queues") or ()]
-            if queue not in served and queue not in self.call(endpoints.pool_queues()):
-                raise NotFound(f"cannot pause queue {queue}: it has no job, worker or setting", {"queue": queue})
+        self._require_queue("pause", queue)
         self.call(endpoints.pause(queue, True, seconds))
 
     def resume(self, queue: str) -> None:
-        """Resumes a paused queue."""
+        """Resumes a paused queue. Can raise `NotFound`."""
+        self._require_queue("resume", queue)
         self.call(endpoints.pause(queue, False))
+
+    def _require_queue(self, action: str, queue: str) -> None:
+        if queue != "*" and not self.call(endpoints.has_queue(queue)):
+            served = [name for worker in self.workers() for name in worker.get("queues") or ()]
+            if queue not in served and queue not in self.call(endpoints.pool_queues()):
+                raise NotFound(f"cannot {action} queue {queue}: it has no job, worker or setting", {"queue": queue})
 
     def schedules(self) -> list[dict[str, Any]]:
         """Lists the schedules."""

@@ -64,16 +64,11 @@ impl PauseTarget {
         SetQueue(self.queue.as_deref().unwrap_or("*").to_owned())
     }
 
-    /// Returns whether the queue exists, according to `check`. `job_command` is the equivalent command for a job.
-    async fn check_queue(
-        &self,
-        context: &CliContext,
-        job_command: &str,
-        check: impl AsyncFnOnce(&str) -> Result<bool, CliError>,
-    ) -> Result<bool, CliError> {
-        let Some(queue) = self.queue.as_deref().filter(|queue| *queue != "*") else { return Ok(true) };
-        let checked = check(queue).await;
-        if !matches!(checked, Ok(true)) && queue.parse::<u64>().is_ok() {
+    /// Fails if the queue is unknown, which a paused one never is. `job_command` is the equivalent command for a job.
+    async fn require_queue(&self, context: &CliContext, job_command: &str) -> Result<(), CliError> {
+        let Some(queue) = self.queue.as_deref().filter(|queue| *queue != "*") else { return Ok(()) };
+        let checked = lookup::require(context, NameKind::Queue, queue).await;
+        if checked.is_err() && queue.parse::<u64>().is_ok() {
             context
                 .output
                 .note(&format!("this command takes a queue; for job {queue}, use `raftq {job_command} {queue}`"));
@@ -101,8 +96,7 @@ pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
             return Ok(ExitKind::Failed);
         }
     }
-    let require = async |queue: &str| lookup::require(context, NameKind::Queue, queue).await.map(|()| true);
-    args.target.check_queue(context, "hold", require).await?;
+    args.target.require_queue(context, "hold").await?;
 
     match args.duration {
         Some(time) => pause_for(context, &args.target, time).await?,
@@ -116,11 +110,8 @@ pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
         return pause_worker::resume(context, worker, &args.target.gpus).await;
     }
 
-    // An unknown queue is not paused, but a script still expects the response.
-    let warn = async |queue: &str| lookup::check(context, NameKind::Queue, queue).await;
-    if args.target.check_queue(context, "unhold", warn).await? || !context.output.is_terminal() {
-        set_paused(context, &args.target, false).await?;
-    }
+    args.target.require_queue(context, "unhold").await?;
+    set_paused(context, &args.target, false).await?;
     if args.target.all {
         note_paused_queues(context).await;
     }
