@@ -92,13 +92,21 @@ fn submit_file_per_sample_needs_its_own_first_group() {
 }
 
 #[test]
-fn prune_single_job_is_rejected_unless_other_keys_stay() {
+fn prune_single_job_that_would_remove_other_keys_is_rejected() {
     let cluster = Cluster::of_one();
-    let job = |key: &str| format!("{SUBMIT} -g g --key {key} --prune -- true");
-    bash_ok(&cluster, &job("first"));
-    assert_rejected(&cluster, &job("second"), "none of the keys in group `g` (`first`)");
+    let job = |flags: &str| format!("{SUBMIT} -g g {flags} -- true");
+    bash_ok(&cluster, &format!("{} && {}", table("a", "-g g -- true"), job("--key first --prune")));
+    assert_rejected(&cluster, &job("--key second --prune"), "the other keys in group `g` (`first`)");
 
-    bash_ok(&cluster, &format!("{} && {}", table("a", "-g g -- true"), job("second")));
+    bash_ok(&cluster, &job("--key second"));
+    assert_rejected(&cluster, &job("--key first --prune"), "the other keys in group `g` (`second`)");
+}
+
+#[test]
+fn prune_renamed_merge_removes_the_old_one() {
+    let cluster = Cluster::of_one();
+    let merge = |key: &str| format!("{SUBMIT} -g g --key {key} --prune -d group:g:succeeded -- true");
+    bash_ok(&cluster, &format!("{} && {} && {}", table("a", "-g g -- true"), merge("first"), merge("second")));
     assert_eq!(bash_ok(&cluster, "raftq list -g g -o key"), "a\nsecond\n");
 }
 

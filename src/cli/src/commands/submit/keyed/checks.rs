@@ -72,18 +72,23 @@ impl KeyedPlan {
             !job.of_earlier_run && job.unique.as_deref().is_some_and(|key| key.starts_with(self.list.kind.prefix()))
         };
         let removed: Vec<_> = self.removed().into_iter().filter(has_key).collect();
-        if removed.is_empty() || self.keeps_member {
+        if removed.is_empty() {
             return Ok(());
         }
 
-        // A merge beside its table or pipeline can be renamed.
         let group = &self.list.groups[0];
         if self.list.kind == KeyKind::Job {
-            for kind in [KeyKind::Table, KeyKind::Pipeline] {
-                if !self.list_members(context, group, kind).await?.is_empty() {
-                    return Ok(());
-                }
+            if self.renames_merge(context, &removed).await? {
+                return Ok(());
             }
+            return Err(CliError::usage(format!(
+                "cannot prune: a single job would remove the other keys in group `{group}` ({}); omit --prune to keep \
+                 them, or {START_OVER}",
+                list_jobs(&removed)
+            )));
+        }
+        if self.keeps_member {
+            return Ok(());
         }
         Err(CliError::usage(format!(
             "cannot prune: the {} has none of the keys in group `{group}` ({}); give other work its own group, or \
@@ -91,6 +96,23 @@ impl KeyedPlan {
             self.source(),
             list_jobs(&removed)
         )))
+    }
+
+    /// Returns whether a new merge takes the place of the only merge beside a table or a pipeline. In any other case,
+    /// the removed jobs can be the other iterations of a loop.
+    async fn renames_merge(&self, context: &CliContext, removed: &[&ExistingJob]) -> Result<bool, CliError> {
+        let is_new_merge = !self.keeps_member && self.list.awaits_own_group.contains(&true);
+        let removes_one_merge = matches!(removed, [job] if job.awaits_own_group);
+        if !is_new_merge || !removes_one_merge {
+            return Ok(false);
+        }
+
+        for kind in [KeyKind::Table, KeyKind::Pipeline] {
+            if !self.list_members(context, &self.list.groups[0], kind).await?.is_empty() {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 }
 
