@@ -158,6 +158,14 @@ fn required_variables<'t>(text: &'t str, prefix: &str) -> impl Iterator<Item = &
     })
 }
 
+/// Ends the rejection of a name in braces. It names the escape even if a column is similar, because short names in a
+/// program's own code often are.
+pub fn advice(name: &str, columns: &[String]) -> String {
+    let suggestion = suggestion(name, columns);
+    let end = if suggestion.is_empty() { "." } else { suggestion.as_str() };
+    format!("{end} {LITERAL_BRACES}")
+}
+
 /// Returns the end of a sentence that suggests one of the known names, or nothing.
 pub fn suggestion(name: &str, known: &[String]) -> String {
     let letters = |name: &str| name.to_lowercase().replace(|char: char| !char.is_alphanumeric(), "");

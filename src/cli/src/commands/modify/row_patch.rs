@@ -59,8 +59,8 @@ impl RowPatch {
         let unknown = filled.iter().flat_map(|text| placeholders::unknown_names(text, &columns)).next();
         let uses_parameters = filled.iter().any(|text| has_placeholder(text, &columns));
         if let Some(name) = unknown.filter(|_| !uses_parameters && !columns.is_empty()) {
-            let suggestion = placeholders::suggestion(name, &columns);
-            return Err(format!("cannot edit the jobs: `{{{name}}}` matches none of their parameters{suggestion}"));
+            let advice = placeholders::advice(name, &columns);
+            return Err(format!("cannot edit the jobs: `{{{name}}}` matches none of their parameters{advice}"));
         }
 
         if !columns.is_empty() {

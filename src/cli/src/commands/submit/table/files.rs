@@ -15,7 +15,7 @@ impl TableJobs {
 
         // A table of JSON without rows has no columns to compare.
         match unknown.next().filter(|_| !columns.is_empty()) {
-            Some(name) => Err(format!("`{{{name}}}` names no column{}", placeholders::suggestion(name, columns))),
+            Some(name) => Err(format!("`{{{name}}}` names no column{}", placeholders::advice(name, columns))),
             None => Ok(()),
         }
     }

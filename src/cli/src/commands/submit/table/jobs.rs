@@ -237,14 +237,14 @@ impl TableJobs {
 
         let listed: Vec<String> = columns.iter().take(COLUMNS_LISTED_MAX).map(|name| format!("`{name}`")).collect();
         let more = if columns.len() > COLUMNS_LISTED_MAX { " and more" } else { "" };
-        let hint = match placeholders::suggestion(name, columns) {
-            suggestion if !suggestion.is_empty() => suggestion,
-            _ => "; start the table with a row of column names and use them as in `{file}`, or write \\{NAME} for \
-                  literal braces"
-                .to_owned(),
+        let hint = if placeholders::suggestion(name, columns).is_empty() {
+            "; start the table with a row of column names and use them as in `{file}`"
+        } else {
+            ""
         };
+        let advice = placeholders::advice(name, columns);
         Err(CliError::usage(format!(
-            "cannot use the table: `{{{name}}}` matches none of its columns ({}{more}){hint}",
+            "cannot use the table: `{{{name}}}` matches none of its columns ({}{more}){hint}{advice}",
             listed.join(", ")
         )))
     }

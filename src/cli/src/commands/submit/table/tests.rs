@@ -200,6 +200,8 @@ fn use_table_that_does_not_fit_the_command_fails() {
         ("Model,LR\nsmall,1\n", "-- ./run {model} {lr}", "did you mean `Model`?"),
         ("sample id\n1\n", "-- ./run '{Sample id}'", "did you mean `sample id`?"),
         ("a.txt\nb.txt\n", "-- gzip {}", "`{}` matches none of its columns (`a.txt`)"),
+        ("n\n1\n", r#"-- python3 -c 'print(f"{x}")'"#, r"did you mean `n`? For literal braces, write \{NAME}"),
+        ("a.txt\nb.txt\n", "-- gzip {path}", r"`{file}`. For literal braces, write \{NAME}"),
         ("n\n1\n", "--cores {cores} -- ./run", "`{cores}` matches none"),
         ("lr\n1\n", "-- ./run {lr} {LR}", "did you mean `lr`?"),
         ("n,learning-rate\n1,2\n", "-- ./run {n} {learning-rat}", "did you mean `learning-rate`?"),
