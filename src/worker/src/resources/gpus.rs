@@ -54,6 +54,10 @@ pub(super) enum DeviceIdentity {
 pub enum GpuError {
     #[error("cannot use GPU {id}: it is not in the inherited list {list}={value}; select auto, or unset the variable")]
     NotInherited { id: String, list: &'static str, value: String },
+    #[error(
+        "cannot use GPU {0}: the driver does not list it; select auto, or device IDs such as 0-3 instead of a count"
+    )]
+    NotListed(String),
     #[error("cannot use GPU {0}: it matches several devices; specify more of the UUID")]
     Ambiguous(String),
     #[error("cannot use GPU {0}: the list already contains that device under another ID")]
@@ -168,7 +172,7 @@ impl Machine<'_> {
         let mut devices = match selection {
             GpuSelection::Auto if matches!(self.hardware, Hardware::Broken(_)) => Vec::new(),
             GpuSelection::Auto => own.map_or_else(|| table.all(), |(_, text)| table.inherited(&text)),
-            GpuSelection::Ids(ids) => table.selected(ids, own, warnings)?,
+            GpuSelection::Ids(ids) => table.selected(ids, own.as_ref())?,
         };
         devices.truncate(DEVICES_MAX);
 
@@ -216,20 +220,12 @@ impl DeviceTable {
         devices.filter(|(_, identity)| seen.insert(identity.clone())).collect()
     }
 
-    fn selected(
-        &self,
-        ids: &[String],
-        own: Option<(&'static str, String)>,
-        warnings: &mut Vec<String>,
-    ) -> Result<Vec<Device>, GpuError> {
+    fn selected(&self, ids: &[String], own: Option<&(&'static str, String)>) -> Result<Vec<Device>, GpuError> {
         let mut selected: Vec<Device> = Vec::new();
         for id in ids {
-            let devices = self.find(id)?.unwrap_or_else(|| {
-                warnings.push(format!("the driver does not list GPU {id}, so jobs that receive it will probably fail"));
-                vec![self.unverified(id)]
-            });
+            let devices = self.find(id)?.ok_or_else(|| GpuError::NotListed(id.clone()))?;
 
-            if let Some((list, value)) = &own
+            if let Some((list, value)) = own
                 && !value.split(',').map_while(parse_id).any(|listed| listed == *id)
                 && !devices.iter().all(|device| self.inherited(value).iter().any(|allowed| allowed.1 == device.1))
             {

@@ -25,7 +25,7 @@ DEVICE_ORDER = "CUDA_DEVICE_ORDER"
 DEVICES_MAX = 256
 
 _DRIVER_ID = re.compile(r"[0-9]+|(GPU|MIG)-[A-Za-z0-9/-]+")
-#: An application that assigns devices itself can give them any name.
+#: Without a driver's list, an application that assigns devices itself can give them any name.
 _NAME = re.compile(r"[A-Za-z0-9_./][A-Za-z0-9_./-]*")
 _RANGE = re.compile(r"([0-9]+)-([0-9]+)")
 
@@ -121,9 +121,10 @@ class _DeviceTable:
             if len(matches) > 1:
                 raise ValueError(f"cannot use GPU {id_}: it matches several devices; specify more of the UUID")
             if not matches:
-                log.warning("the driver does not list GPU %s, so jobs that receive it will probably fail", id_)
+                hint = "select auto, or device IDs such as 0-3 instead of a count"
+                raise ValueError(f"cannot use GPU {id_}: the driver does not list it; {hint}")
 
-            devices = matches[0] if matches else [Device(id_)]
+            devices = matches[0]
             self._check_inherited(id_, devices)
             if _identities(devices) & _identities(selected):
                 raise ValueError(f"cannot use GPU {id_}: the list already contains that device under another ID")
