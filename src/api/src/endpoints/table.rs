@@ -313,7 +313,7 @@ endpoints! {
         /// Groups the newest failures by reason, exit code and last line.
         ///
         /// Lines that differ only in numbers, IDs or addresses belong to one group. Each request examines up to
-        /// 2,000 failed jobs.
+        /// 2,000 of the newest failed jobs, and 100 older ones in each queue.
         ListFailures = Get "/failures", ReadCluster, query: queries::FailuresQuery
             => api::FailuresResponse;
 

@@ -17,8 +17,8 @@ const FAILURE_STATUSES: [Status; 3] = [Status::Suspended, Status::Error, Status:
 pub struct FailuresResponse {
     /// The groups that block the most jobs come first.
     pub groups: Vec<FailureGroupView>,
-    /// Failed jobs up to this ID were not examined. Null if the scan was complete. Pass this value as `after` in a bulk
-    /// request for a group.
+    /// Only some of the failed jobs up to this ID were examined. Null if the scan was complete. As `after` in a bulk
+    /// request for a group, this value excludes those jobs.
     pub after: Option<String>,
     /// The number of groups beyond the first 50, which are not listed. Omitted if 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]

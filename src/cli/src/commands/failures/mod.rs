@@ -79,7 +79,7 @@ pub async fn run(context: &CliContext, args: FailuresArgs) -> CliResult {
     }
     if let Some(after) = &response.after {
         context.output.note(&format!(
-            "jobs up to {after} were not examined, because there are too many failures; see `raftq list --state failed`"
+            "there are too many failures to examine all jobs up to {after}; see `raftq list --state failed`"
         ));
     }
 

@@ -231,6 +231,33 @@ async fn failures_beyond_group_limit_are_counted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn failures_in_flooded_queue_do_not_hide_other_queues() {
+    let cluster = TestCluster::formed(1).await;
+    submit_and_fail(&cluster, 7).await;
+
+    // Together, these jobs fill the scan of the newest failures.
+    for _ in 0..4 {
+        cluster.submit_all(vec![json!({ "kind": "x", "queue": "flood" }); 500]).await;
+        let claim = json!({ "worker": { "id": "w" }, "queues": ["flood"], "max": 500, "start": true });
+        let grants = cluster.claim(&claim.to_string()).await;
+        let mut items = Vec::new();
+        for grant in grants {
+            let mut item = json!({ "do": "finish", "outcome": "failure", "fail_reason": "mine", "exit_code": 1 });
+            item["job"] = grant["job"]["id"].clone();
+            item["lease"] = grant["lease"].clone();
+            items.push(item);
+        }
+        cluster.post_json("/v1/leases", &json!({ "items": items })).await.ok();
+    }
+
+    let report = cluster.get(0, "/v1/failures").await.ok();
+    assert!(report["after"].is_string(), "{report}");
+    assert_eq!(report["groups"][1]["queues"], json!(["default"]), "{report}");
+    assert_eq!(report["groups"][1]["exit_code"], 7);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn failures_are_limited_to_requested_period() {
     let cluster = TestCluster::formed(1).await;
     let id = cluster.submit(r#"{"kind": "x"}"#).await;

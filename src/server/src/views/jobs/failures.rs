@@ -35,6 +35,8 @@ const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 /// The number of jobs read per chunk. The deadline applies only after the first chunk, so that a busy machine still
 /// gives a useful response.
 const CHUNK: usize = 500;
+/// How many older failures of each queue are read if that scan is partial. This has its own `SCAN_TIME_MAX`.
+const OLDER_JOBS_PER_QUEUE: usize = 100;
 /// How many suspended or delayed jobs are searched for failures that block other jobs, and how many of those are read.
 const SUSPENDED_EXAMINED_MAX: usize = 100_000;
 const BLOCKING_JOBS_MAX: usize = 500;
@@ -106,9 +108,13 @@ pub fn group_failures(view: &StateView, query: &FailureQuery) -> AtIndex<Failure
         }
     }
 
-    let after = grouper.scan_newest(view).map(|id| id.to_string());
+    let after = grouper.scan_newest(view);
+    if let Some(after) = after.filter(|_| selection.queue.is_none()) {
+        grouper.sample_queues(view, after);
+    }
+
     let mut response = grouper.rank(view, is_visible);
-    response.after = after;
+    response.after = after.map(|id| id.to_string());
     read::query_state(view, |_| response)
 }
 
@@ -168,6 +174,33 @@ impl FailureGrouper<'_> {
             }
             start = start.advanced_past(last);
             until = Some(deadline);
+        }
+    }
+
+    /// Adds some failures of each queue up to the job `newest`, so that a flood in one queue does not hide the others.
+    /// The queues with the fewest failures come first, because they are the cheapest to read.
+    fn sample_queues(&mut self, view: &StateView, newest: JobId) {
+        let mut selection = self.query.selection.clone();
+        let mut queues: Vec<(u64, Arc<str>)> = Vec::new();
+        for (queue, counts) in view.step(|state, _| state.state_counts()) {
+            let failures: u64 = selection.states.iter().map(|state| counts[*state]).sum();
+            if failures > 0 && selection.scope.as_ref().is_none_or(|scope| scope.includes_queue(&queue)) {
+                queues.push((failures, queue));
+            }
+        }
+        queues.sort_unstable();
+
+        let start = IdCursor::Before(JobId(newest.0.saturating_add(1)));
+        let deadline = Instant::now() + SCAN_TIME_MAX;
+        for (_, queue) in queues {
+            selection.queue = Some(queue.to_string());
+            let page = selection.page(view, start, OLDER_JOBS_PER_QUEUE, &[]);
+            for parts in page.jobs {
+                self.add(&*page.rows, parts);
+            }
+            if Instant::now() >= deadline {
+                break;
+            }
         }
     }
 
