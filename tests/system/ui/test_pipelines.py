@@ -140,6 +140,18 @@ def test_explain_blocked_job_names_root_cause_and_retries_it(page: Page, node: N
     page.see(".panel > header", "succeeded")
 
 
+def test_explain_callback_behind_many_failures_links_to_all_of_them(page: Page, node: Node) -> None:
+    members = node.submit_all([{"shell": "false", "groups": ["night"]}] * 11)
+    callback = node.submit(sleep=0, depends=[["group:night", ["success"]]])
+    node.wait_for("buried", *members)
+
+    page.open(f"jobs/{callback}")
+    assert "Retry" not in page.see('.callout[data-key="root-cause"]', "There may be more root causes.")
+
+    page.click(".callout a", "Show all failed jobs of night")
+    page.see_jobs(*reversed(members))
+
+
 def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page, node: Node) -> None:
     done = node.submit(sleep=0)
     blocker = node.submit_delayed()

@@ -4,12 +4,15 @@ import { DEPENDENCY_FIELDS, endedByDependency } from "../jobs/dependencies.js";
 import { count, h } from "../shared/dom.js";
 import { ACTIONS, changeButton, runAction } from "../jobs/job-actions.js";
 import { fetchJobs, fetchWithReplaced, idsOf } from "../shared/job-queries.js";
-import { continuationOf, isFinished, toneOf } from "../shared/job-state.js";
+import { continuationOf, isFinished, stateLabel, toneOf } from "../shared/job-state.js";
 import { failureSummary, jobLink, jobName } from "../shared/job-text.js";
+import { href } from "../shared/routes.js";
 import { describeWaitReason } from "../shared/wait-reasons.js";
 
-const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons`;
+const FIELDS = `${DEPENDENCY_FIELDS},kind,exit_code,error_line,signal,max_fails,wait_reasons,groups`;
 const MAX_NAMED_STEPS = 4;
+/** The server reports at most this many members of the awaited groups, so a list of this length can be incomplete. */
+const MAX_REPORTED_MEMBERS = 10;
 
 /**
  * How each state ends the explanation. The states that need the user's attention come first.
@@ -30,6 +33,7 @@ const OUTCOMES = {
  * @typedef {object} RootCause
  * @property {Job[]} path The known jobs from the first dependency to the most important root cause.
  * @property {boolean} isIndirect Whether the path omits jobs.
+ * @property {boolean} isPartial Whether `roots` may lack some jobs.
  * @property {Job[]} roots The jobs to repair. For a root cause that was replaced, that is its dependent.
  */
 
@@ -51,14 +55,14 @@ export async function findRootCause(job, why, graph) {
   );
   if (roots.length === 0) return null;
   const isDirect = roots[0].parent === job.id || why.blocked_by.some(({ id }) => id === roots[0].id);
-  return { path: [roots[0]], isIndirect: !isDirect, roots };
+  return { path: [roots[0]], isIndirect: !isDirect, isPartial: roots.length >= MAX_REPORTED_MEMBERS, roots };
 }
 
 /**
  * @param {Job} job
  * @param {RootCause} cause
  */
-export function rootCauseCallout(job, { path, isIndirect, roots }) {
+export function rootCauseCallout(job, { path, isIndirect, isPartial, roots }) {
   const root = path[path.length - 1];
   const { state } = root;
   const relation = isFinished(job) ? "depends on" : "is waiting for";
@@ -84,8 +88,19 @@ export function rootCauseCallout(job, { path, isIndirect, roots }) {
     ),
     detail && h("p", {}, h("code", {}, detail)),
     fixable.length > 0 &&
-      changeButton(fixable, label, () => runAction(action, { among: idsOf(fixable).join() }), action),
+      (isPartial
+        ? similarJobsLink(fixable[0])
+        : changeButton(fixable, label, () => runAction(action, { among: idsOf(fixable).join() }), action)),
   );
+}
+
+/**
+ * Leads to the list, whose actions cover all matching jobs. The group's own action could mean a later batch.
+ * @param {Job} root
+ */
+function similarJobsLink({ state, groups: [group] }) {
+  const text = `Show all ${stateLabel(state)} jobs${group ? ` of ${group}` : ""}`;
+  return h("p", {}, "There may be more root causes. ", h("a", { href: href("jobs", { state, group }) }, text));
 }
 
 /**
@@ -132,7 +147,8 @@ async function traceFinishedJob(job, graph) {
     if (root.isReplaced) return dependentOf.get(root.id) ?? [];
     return endedByDependency(root) ? [] : root;
   });
-  return { path: isIndirect ? path.slice(-1) : path, isIndirect, roots: [...new Set(repairs)] };
+  const isPartial = Boolean(graph.truncated) && repairs.length > 1;
+  return { path: isIndirect ? path.slice(-1) : path, isIndirect, isPartial, roots: [...new Set(repairs)] };
 }
 
 /**
