@@ -147,6 +147,19 @@ fn wait_for_group_blocked_by_outside_job_keeps_waiting() {
 }
 
 #[test]
+fn logs_with_selector_skips_jobs_that_never_ran() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -g night --wait -- echo ran && raftq submit -g night -q idle --array 1-2 -- true");
+
+    let output = bash(&cluster, "raftq logs -g night");
+
+    assert_eq!(output.code, 0, "{}", output.stderr);
+    assert_eq!(output.stdout, "ran\n");
+    assert!(output.stderr.contains("skipped 2 jobs that never ran"), "{}", output.stderr);
+    assert!(!output.stderr.contains("has not run yet"), "{}", output.stderr);
+}
+
+#[test]
 fn logs_with_selector_in_pipe_prints_every_byte_of_matching_jobs() {
     let cluster = Cluster::of_one();
     let command = r#"--shell 'echo $RAFTQ_INDEX; echo "::raftq progress 1"'"#;

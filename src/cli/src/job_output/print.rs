@@ -2,7 +2,7 @@
 
 use std::{
     cell::Cell,
-    collections::{HashMap, VecDeque},
+    collections::{HashMap, HashSet, VecDeque},
 };
 
 use futures::future::join_all;
@@ -17,11 +17,12 @@ use super::{
 use crate::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
-    output::{control_lines::ControlLineFilter, job_text},
+    output::{control_lines::ControlLineFilter, format::pluralize, job_text},
     parse::{selector::SelectorArgs, units::IdRange},
     requests::{
         job_json::JobJson,
         output_reader::{self, AttemptRef, ByteRange, OutputStream, StreamChunk, StreamName},
+        pagination::PAGE_MAX,
         resolve_selector,
     },
     waiting,
@@ -44,10 +45,16 @@ pub async fn print_selection(
     selection: &OutputFilter,
     head: Option<u64>,
 ) -> CliResult {
-    let ids = resolve_selector::resolve_for_printing(context, jobs, purpose).await?;
+    let mut ids = resolve_selector::resolve_for_printing(context, jobs, purpose).await?;
+    let has_several = ids.len() > 1;
 
     let as_objects = context.output.is_json() && selection.is_everything() && head.is_none();
-    let has_headers = context.output.is_terminal() && !as_objects && (ids.len() > 1 || jobs.is_by_property());
+    let has_headers = context.output.is_terminal() && !as_objects && (has_several || jobs.is_by_property());
+    // As an object, even a job without output has a line.
+    if has_several && jobs.is_by_property() && !as_objects {
+        Box::pin(skip_unstarted(context, &mut ids)).await?;
+    }
+
     let mut is_missing = false;
     // A sliding window would leave requests in flight while printing, and they would time out if a pager blocks stdout.
     for batch in ids.chunks(READ_AHEAD_JOBS) {
@@ -66,7 +73,7 @@ pub async fn print_selection(
             };
             match printed {
                 Ok(is_whole) => is_missing |= !is_whole,
-                Err(failure) if failure.rejection().is_some() && ids.len() > 1 => {
+                Err(failure) if failure.rejection().is_some() && has_several => {
                     context.output.report_rejection("job", id, &failure.body());
                     is_missing = true;
                 }
@@ -78,9 +85,31 @@ pub async fn print_selection(
     Ok(ExitKind::ok_if(!is_missing))
 }
 
+/// Removes the jobs that no worker has held, each of which would take several requests to find nothing.
+async fn skip_unstarted(context: &CliContext, ids: &mut Vec<u64>) -> Result<(), CliError> {
+    let mut unstarted = HashSet::new();
+    // A record takes kilobytes, so only one page is kept at a time.
+    for page in ids.chunks(PAGE_MAX) {
+        let fields = [Field::Id, Field::StartedAt, Field::Worker];
+        let jobs = resolve_selector::read_jobs(&context.between_polls(), &select_ids(page), &fields).await?;
+        let found = jobs.iter().filter(|job| !job.missing && job.started_at.is_none() && job.worker.is_none());
+        unstarted.extend(found.map(|job| job.id.0));
+    }
+
+    if !unstarted.is_empty() {
+        context.output.note(&format!("skipped {} that never ran", pluralize(unstarted.len() as u64, "job")));
+        ids.retain(|id| !unstarted.contains(id));
+    }
+    Ok(())
+}
+
+fn select_ids(ids: &[u64]) -> SelectorArgs {
+    SelectorArgs { ids: ids.iter().copied().map(IdRange::single).collect(), ..SelectorArgs::default() }
+}
+
 /// Reads the indexes and parameters for the headers. Ignores errors, which reading the output reports.
 async fn read_qualifiers(context: &CliContext, ids: &[u64]) -> HashMap<u64, String> {
-    let selection = SelectorArgs { ids: ids.iter().copied().map(IdRange::single).collect(), ..SelectorArgs::default() };
+    let selection = select_ids(ids);
     let jobs = resolve_selector::read_jobs(&context.between_polls(), &selection, &job_text::SUBJECT_FIELDS).await;
     jobs.iter().flatten().map(|job| (job.id.0, job_text::qualifier(job))).collect()
 }
