@@ -24,11 +24,13 @@ impl Planner<'_> {
         loop {
             let rows = read::query_and_pin(self.view, |_| ()).rows;
             let directory_of = |id: &JobId| {
+                // After an edit, all replaced jobs come first, and their specs are the larger rows.
+                if !read_memberships(&*rows, *id).iter().any(|at| at.batch == batch && is_member(at)) {
+                    return None;
+                }
                 let spec = read::stored_spec(&*rows, *id).filter(|spec| self.is_own(spec))?;
                 let directory = spec.key.as_ref().filter(|key| key.group == self.group)?.directory.clone()?;
-                let is_current = read_memberships(&*rows, *id).iter().any(|at| at.batch == batch && is_member(at));
-                (is_current && self.is_visible(&*rows, &mut read::read_job(self.view, *id, &[]).value?))
-                    .then_some(directory)
+                self.is_visible(&*rows, &mut read::read_job(self.view, *id, &[]).value?).then_some(directory)
             };
 
             let ids = self.table.listed.candidates_after(&*rows, after, ROWS_PER_LOCK);
