@@ -130,6 +130,24 @@ fn submit_with_input_from_an_earlier_submission_counts_it_through_that_job() {
 }
 
 #[test]
+fn submit_at_the_end_of_a_chain_finds_the_writer_of_every_input() {
+    let cluster = Cluster::of_one();
+    let chain = "a=$(raftq submit -q hold -g a --key a --output a.out -- true) && \
+                 raftq submit -q hold -g b --key b -d $a --output b.out -- true";
+    let last = bash_ok(&cluster, chain);
+    let submit = format!("raftq submit -q hold -g c --key c -d {} --dry-run --input b.out", last.trim());
+
+    for (flags, expected) in [
+        ("-- true", "tracking 1 upstream file"),
+        ("--input a.out -- true", "tracking 2 upstream files"),
+        ("-- sh a.out", "tracking 2 upstream files"),
+    ] {
+        let planned = plan(&cluster, &format!("{submit} {flags}"));
+        assert!(planned.contains(expected), "{planned}");
+    }
+}
+
+#[test]
 fn submit_with_an_added_or_removed_input_runs_the_job_again() {
     let cluster = Cluster::of_one();
     write(&cluster, "source", "");

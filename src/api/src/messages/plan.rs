@@ -28,6 +28,9 @@ pub struct PlanRequest {
     /// Requests the `files` of these dependencies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files_of: Vec<Depends>,
+    /// Lets each list in `files` end once it has all of these paths. By default, the lists are complete.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sought_files: Vec<Arc<str>>,
     /// Requests a page of `listed`, after this ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub list_after: Option<JobId>,

@@ -21,11 +21,13 @@ use crate::views::{jobs::read, stepwise::Stepwise};
 
 impl Planner<'_> {
     /// Returns the files of the jobs that a dependency stands for, and of all jobs on which those depend.
-    pub(super) fn upstream_files(&self, on: &JobRef) -> Vec<Arc<str>> {
+    /// Unless `sought` is empty, the search ends once it has found all of those.
+    pub(super) fn upstream_files(&self, on: &JobRef, sought: &BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
         let rows = read::query_and_pin(self.view, |_| ()).rows;
         let mut seen = BTreeSet::from([on.clone()]);
         let mut pending = vec![on.clone()];
         let mut files = Vec::new();
+        let mut found = BTreeSet::new();
 
         while let Some(on) = pending.pop() {
             let ids = match &on {
@@ -38,7 +40,11 @@ impl Planner<'_> {
 
                 let written = written_files(id, &spec);
                 if !written.is_empty() && self.can_read(id) {
+                    found.extend(written.iter().filter_map(|file| sought.get(file)));
                     files.extend(written);
+                }
+                if !sought.is_empty() && found.len() == sought.len() {
+                    return files;
                 }
             }
         }

@@ -131,7 +131,8 @@ impl<'a> Planner<'a> {
             (response.listed, response.next) = self.list_members(&request, after);
         }
         response.dependents = self.list_dependents(&request.dependents_of, kind);
-        response.files = request.files_of.iter().map(|depends| self.upstream_files(&depends.on)).collect();
+        let sought = request.sought_files.into_iter().collect();
+        response.files = request.files_of.iter().map(|depends| self.upstream_files(&depends.on, &sought)).collect();
         response.records_files = self.rules.replacements_restart_output.then_some(true);
         AtIndex { index: self.view.min_index(), value: response }
     }

@@ -55,9 +55,15 @@ impl<'j> Writers<'j> {
         let distinct: BTreeMap<&JobRef, &Depends> = external.map(|depends| (&depends.on, depends)).collect();
         let distinct: Vec<&Depends> = distinct.into_values().collect();
 
+        // Further files cannot matter once every path counts as upstream. That is certain only for a single line,
+        // because each line has its own dependencies.
+        let mut request = PlanRequest::default();
+        if let [job] = jobs {
+            request.sought_files.extend(job.inputs.iter().chain(&job.programs).cloned());
+        }
+
         for depends in distinct.chunks(ROWS_PER_REQUEST) {
-            let request =
-                PlanRequest { files_of: depends.iter().copied().cloned().collect(), ..PlanRequest::default() };
+            request.files_of = depends.iter().copied().cloned().collect();
             let response = plan::send(context, ANY_GROUP, &request).await?;
             for (depends, files) in depends.iter().zip(response.files) {
                 files.iter().for_each(|file| writers.existing.add(&paths.resolve(None, file), &depends.on));
