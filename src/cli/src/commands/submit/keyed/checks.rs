@@ -3,6 +3,7 @@
 use raftq_api::{
     JobId,
     endpoints::{ExistingJob, KeyKind, ReplaceReason},
+    spec::exec_args::format_command_line,
 };
 
 use super::KeyedPlan;
@@ -57,9 +58,11 @@ impl KeyedPlan {
                 let source = self.source();
                 return Err(CliError::usage(format!(
                     "cannot submit: the {source} lacks {} of group `{group}` ({}); if the {source} is complete, add \
-                     --prune, and otherwise submit all jobs together, or give each {source} its own first group",
+                     --prune, and otherwise submit all jobs together, or run `raftq group new-batch {}` and \
+                     then give each {source} its own first group",
                     pluralize(lacking.len() as u64, "job"),
-                    list_jobs(&lacking)
+                    list_jobs(&lacking),
+                    format_command_line([&**group])
                 )));
             }
         }
