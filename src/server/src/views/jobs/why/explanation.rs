@@ -122,6 +122,11 @@ fn describe_divergence(job: &Job) -> Option<Vec<String>> {
         format!(
             "it is undoing its steps, so deploy code that has their undos, or skip them with `raftq cancel --force {id}`"
         )
+    } else if job.has_open_compensation() {
+        format!(
+            "it has compensated in its own steps, and accepting the code would repeat those as undos, such as a refund; \
+             deploy code that repeats its steps, or if the compensation is complete, use `raftq cancel --force {id}`"
+        )
     } else {
         format!(
             "it continues once the deployed code repeats its steps, or after `raftq retry {id} --from STEP` or `raftq \
