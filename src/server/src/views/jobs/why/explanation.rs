@@ -204,7 +204,7 @@ fn describe_last_attempt(parts: &JobParts) -> Vec<String> {
     let Some(attempt) = parts.last_attempt() else { return Vec::new() };
     let mut lines = vec![match attempt.fail_reason.as_deref() {
         None if parts.job.status() == Status::Success => "the last attempt succeeded".to_owned(),
-        None if parts.job.status() == Status::Canceled => {
+        None if parts.job.status() == Status::Canceled && parts.job.first_undone().is_none() => {
             "the last attempt completed its work although the job was being canceled".to_owned()
         }
         None => return Vec::new(),
