@@ -91,7 +91,7 @@ fn inspect_refunded_order_offers_every_step_with_what_it_discards() {
                   raftq retry 1 --from refund refund\n";
     assert_view(&cluster, "show 1", &["then raftq retry 1 --from STEP\n", offers, "out of boxes"]);
     assert_view(&cluster, "why 1", &["--from STEP", "charge, pack, refund\n"]);
-    piped_with_note(&cluster, "retry 1 --from pack --dry-run", "without undoing them: pack, refund\n");
+    piped_with_note(&cluster, "retry 1 --from pack --dry-run", "and runs no undos: pack, refund\n");
     assert_eq!(session.status(1), "buried");
 
     assert!(piped(&cluster, "why 1").contains("only replays the stored failure of step pack"));

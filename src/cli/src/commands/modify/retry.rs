@@ -83,10 +83,10 @@ async fn retry_selected(context: &CliContext, select: RequiredSelector, from: Op
 async fn retry_from(context: &CliContext, select: &RequiredSelector, step: &str) -> CliResult {
     let workflow = summarize_single_job(context, &select.selection).await?;
     if let Some(steps) = workflow.and_then(|(_, workflow)| restarts::describe_discarded(&workflow, step)) {
-        context.output.note(&format!("a restart from {step} discards these steps, without undoing them: {steps}"));
+        context.output.note(&format!("a restart from {step} discards these steps, and runs no undos: {steps}"));
     } else {
         context.output.note(&format!(
-            "a restart from {step} discards that step and all later steps, including any refunds, without undoing them"
+            "a restart from {step} discards that step and all later steps, including any refunds, and runs no undos"
         ));
     }
 
