@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use anyhow::anyhow;
-use raftq_api::{ClusterStatus, LeasesRequest, StateHashView, endpoints::UpdateLeases};
+use raftq_api::{ClusterStatus, ErrorBody, LeasesRequest, StateHashView, endpoints::UpdateLeases};
 use raftq_client::ClientError;
 use raftq_types::error_code::ErrorCode;
 use serde_json::json;
@@ -34,6 +34,11 @@ pub async fn can_stop(context: &CliContext, id: u64) -> CliResult {
         Err(CliError::Client(error)) if is_stalled(&error) => {
             let reason = "a new entry was not stored by a majority; see `raftq cluster status`, or wait with --timeout";
             return Err(anyhow!("node {id} cannot stop: {reason}").into());
+        }
+        // The entry needs only the role `work`, but a token with that role could claim jobs.
+        Err(CliError::Client(ClientError::Refused(error))) => {
+            let message = error.message.replace("with the role work;", "with the role admin;");
+            return Err(ClientError::Refused(ErrorBody { message, ..error }).into());
         }
         written => written?,
     };
