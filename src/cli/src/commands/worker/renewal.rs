@@ -28,6 +28,7 @@ use crate::{
 };
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
+const STALE_HINT: &str = "If this machine has missed a rotation of the CAs or its token has expired, it cannot recover";
 const JOIN_HINT: &str = "To join again, run `raftq cluster join-command --worker` on the cluster, and then run its \
                          output on this machine";
 
@@ -57,24 +58,34 @@ pub fn share_ca(context: &CliContext, directory: &Path) -> Result<Option<PathBuf
 /// Never returns. Does nothing unless the worker's token comes from a credentials directory.
 pub async fn keep_current(context: &CliContext, shared_ca: Option<&Path>) -> Infallible {
     let Some(credentials) = joined_credentials(context) else { return std::future::pending().await };
-    let mut is_failing = false;
+    // An outage must not hide a rejection that follows it.
+    let mut was_outage = None;
     loop {
         match check(&context.client, credentials, shared_ca).await {
             Ok(interval) => {
-                is_failing = false;
+                was_outage = None;
                 sleep(interval).await;
             }
             Err(failure) => {
-                if !is_failing {
-                    is_failing = true;
-                    context.output.note(&format!(
-                        "cannot renew this worker's credentials; retrying: {failure}. If this machine has missed a \
-                         rotation of the CAs or its token has expired, it cannot recover. {JOIN_HINT}"
-                    ));
+                let is_outage = is_outage(&failure);
+                if was_outage.replace(is_outage) != Some(is_outage) {
+                    let note = format!("cannot renew this worker's credentials; retrying: {failure}");
+                    context.output.note(&if is_outage { note } else { format!("{note}. {STALE_HINT}. {JOIN_HINT}") });
                 }
                 sleep(RETRY_INTERVAL).await;
             }
         }
+    }
+}
+
+/// Returns whether the nodes are unavailable, which says nothing about the worker's credentials.
+fn is_outage(failure: &CliError) -> bool {
+    match failure {
+        CliError::Client(ClientError::Unreachable { cause, .. }) => {
+            !["not signed by any CA", "certificate", "TLS"].into_iter().any(|phrase| cause.contains(phrase))
+        }
+        CliError::Client(ClientError::NoLeader { .. } | ClientError::Timeout { .. }) => true,
+        _ => false,
     }
 }
 
