@@ -175,8 +175,10 @@ fn is_silent(worker: &WorkerJson) -> bool {
 fn status(worker: &WorkerJson, pool: Option<&PoolView>) -> Cell {
     if is_silent(worker) {
         Cell::new("silent", Style::Bad)
-    } else if worker.paused || pool.is_some_and(|pool| !pool.active) {
+    } else if worker.paused {
         Cell::new("paused", Style::Held)
+    } else if pool.is_some_and(|pool| !pool.active) {
+        Cell::new("off", Style::Dim)
     } else if worker.raw["on_leader"] == false {
         Cell::new("not leader", Style::Dim)
     } else if worker.unhealthy.is_some() || worker.trouble.is_some() {
