@@ -39,6 +39,12 @@ pub fn cache_directory() -> Option<PathBuf> {
     Some(named.or_else(|| Some(std::env::home_dir()?.join(".cache")))?.join("raftq/digests"))
 }
 
+/// Such a link has no content. Editors use one as a lock.
+fn is_dangling_link(error: &walkdir::Error) -> bool {
+    error.io_error().is_some_and(|cause| cause.kind() == io::ErrorKind::NotFound)
+        && error.path().is_some_and(Path::is_symlink)
+}
+
 impl Digests {
     pub fn new(cache: Option<PathBuf>) -> Self {
         Self { cache, known: HashMap::new(), buffer: vec![0; BUFFER_BYTES] }
@@ -82,6 +88,9 @@ impl Digests {
         let mut hasher = Xxh3::new();
         let entries = WalkDir::new(directory).min_depth(1).follow_links(true).sort_by_file_name();
         for entry in entries.into_iter().filter_entry(is_source) {
+            if entry.as_ref().is_err_and(is_dangling_link) {
+                continue;
+            }
             let entry = entry.map_err(|error| io::Error::other(error.to_string()))?;
             let path = entry.path();
             if entry.file_type().is_file() {
@@ -161,6 +170,18 @@ fn write_entry(entry: &Path, text: &str) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn read_directory_ignores_a_dangling_link() {
+        let directory = tempfile::tempdir().unwrap();
+        let writers = Writers::of_files(std::iter::empty());
+        let read = || Digests::new(None).read_directory(directory.path(), &writers).unwrap();
+        fs::write(directory.path().join("a"), "1").unwrap();
+        let digest = read();
+
+        std::os::unix::fs::symlink("missing", directory.path().join(".#a")).unwrap();
+        assert_eq!(read(), digest);
+    }
 
     #[test]
     fn read_large_file_uses_the_cache_until_the_file_changes() {
