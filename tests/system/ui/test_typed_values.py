@@ -90,4 +90,4 @@ def test_submit_to_drained_cluster_names_the_button_that_ends_the_drain(page: Pa
     page.open("jobs")
     page.click("button", "New job")
     page.fill_dialog("Command", "true\n")
-    assert "undrain" not in page.see("dialog [role=alert]", '"Accept jobs"')
+    assert "drain off" not in page.see("dialog [role=alert]", '"Accept jobs"')

@@ -2,7 +2,9 @@
 
 /** The message of an error of the API, with the page's name for the remedy of a drain. */
 export const errorText = ({ code, message }) =>
-  code === "drained" ? message.replace("wait for undrain", 'an administrator can select "Accept jobs" in the Cluster view') : message;
+  code === "drained"
+    ? message.replace(/wait for (undrain|`raftq drain off`)/, 'an administrator can select "Accept jobs" in the Cluster view')
+    : message;
 
 /** The node answered that it will not do it. `code` is for programs, the message is for people. */
 export class Refusal extends Error {

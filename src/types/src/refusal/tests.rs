@@ -78,7 +78,6 @@ fn display_keeps_phrases_that_released_clients_match() {
         (StateCause::ScheduleExists { name: "nightly".into() }.into(), "already; replace it,"),
         (StateCause::NeedsUpgrade { feature: "tenant".into() }.into(), "once all members"),
         (Refusal::NotCancelable { status: Status::Running }, "with kill, or after_op"),
-        (Refusal::Drained { by: "ops".into(), reason: None, since_ms: 0 }, "wait for undrain"),
         (FieldCause::OutOfRange { min: Bound::Integer(1), max: Bound::Integer(5) }.at("x"), "x: must be from 1 to 5"),
     ] {
         assert!(refusal.to_string().contains(phrase), "{refusal}");

@@ -90,10 +90,10 @@ fn describe(refusal: &Refusal) -> String {
         Refusal::Changed { id } => format!("job {id} was changed concurrently; check the job and retry"),
         Refusal::EnvironmentGone => "too many environments were submitted concurrently; retry the request".to_owned(),
         Refusal::Denied(denial) => describe_denial(denial),
-        // Released clients match "wait for undrain".
+        // The web UI replaces the remedy with the name of its button.
         Refusal::Drained { by, reason, .. } => {
             let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
-            format!("submissions are closed (drained by {by}{reason}); wait for undrain")
+            format!("submissions are closed (drained by {by}{reason}); wait for `raftq drain off`")
         }
         Refusal::WorkerAlive { worker, wait_ms, .. } => {
             let wait_s = wait_ms.div_ceil(1000);
