@@ -170,17 +170,12 @@ export class Job<Result = unknown> {
 
   /** Yields the job or its latest continuation now and after each change of its status or progress, until it ends, fails or is on hold. */
   async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
-    let previous: WireJob | undefined;
-    while (!previous || !isSettled(previous.status)) {
-      // Progress does not change the job's version and ends no long poll, so the job is also read after each short poll.
-      const changed = previous && (await this.#poll(previous, signal));
-      const read = (id: number): Promise<WireJob> => this.#read(id, signal);
-      const job = await followContinuations(changed ?? (await read(previous?.id ?? this.id)), read);
-
-      const isSameVersion = job.id === previous?.id && job.version === previous.version;
-      const isNew = !isSameVersion || !isDeepStrictEqual(job.progress, previous?.progress);
-      previous = job;
-      if (isNew) yield toJobInfo(job);
+    const read = (id: number): Promise<WireJob> => this.#api.sendPatiently<WireJob>(readCall(id), signal);
+    let job: WireJob | undefined = await read(this.id);
+    while (job) {
+      job = await followContinuations(job, read);
+      yield toJobInfo(job);
+      job = isSettled(job.status) ? undefined : await this.#awaitChange(job, signal);
     }
   }
 
@@ -270,8 +265,17 @@ export class Job<Result = unknown> {
     await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`, { body }), signal);
   }
 
-  #read(id: number, signal: AbortSignal | undefined): Promise<WireJob> {
-    return this.#api.sendPatiently<WireJob>(readCall(id), signal);
+  /** Returns the job once it has a new version or new progress. Only a new version is read with its payload. */
+  async #awaitChange(job: WireJob, signal: AbortSignal | undefined): Promise<WireJob> {
+    for (;;) {
+      const changed = await this.#poll(job, signal);
+      if (changed) return changed;
+
+      // Progress does not change the job's version and ends no long poll. The next poll returns a newer version.
+      const call = new Call("GET", `/v1/jobs/${job.id}?fields=version,progress`);
+      const { version, progress } = await this.#api.sendPatiently<Pick<WireJob, "version" | "progress">>(call, signal);
+      if (version === job.version && !isDeepStrictEqual(progress, job.progress)) return { ...job, progress };
+    }
   }
 
   /** Waits briefly for the job's next version, and returns `undefined` if the job does not change. */

@@ -6,6 +6,7 @@ import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { defineJob, JobFailedError, PermanentError, Raftq, RetryError, Snooze } from "raftq";
 import { z } from "zod";
+import { Api } from "../dist/api.js";
 import { startCluster } from "./support/cluster.js";
 import { aborted, until } from "./support/until.js";
 
@@ -240,6 +241,31 @@ test("report_progress_and_logs_reaches_the_submitter_in_order", async (t) => {
     (await job.logs()).map(({ text }) => text),
     Array.from({ length: 1_100 }, (_, n) => `line ${n}`),
   );
+});
+
+test("watch_progress_does_not_read_the_payload_again", async (t) => {
+  const { raftq, task, work } = setUp(t);
+  const started = new AbortController();
+  work(async (_, job) => {
+    job.progress("started");
+    await aborted(started.signal);
+    job.progress("half");
+    await aborted(job.signal);
+  });
+  const job = await raftq.submit(task, "payload");
+  await until(async () => (await job.info()).progress === "started");
+  const updates = job.watch();
+  await updates.next();
+  const send = t.mock.method(Api.prototype, "sendPatiently");
+
+  started.abort();
+  const { value } = await updates.next();
+
+  const responses = await Promise.all(send.mock.calls.map(({ result }) => result));
+  await job.cancel();
+  assert.equal(value.progress, "half");
+  assert.equal(value.payload, "payload");
+  assert.doesNotMatch(JSON.stringify(responses), /payload/);
 });
 
 test("cancel_running_job_aborts_its_signal", async (t) => {
