@@ -168,7 +168,10 @@ export class Job<Result = unknown> {
     });
   }
 
-  /** Yields the job or its latest continuation now and after each change of its status or progress, until it ends, fails or is on hold. */
+  /**
+   * Yields the job or its latest continuation now and after each change of its status or progress. Ends once the job has
+   * finished, has failed or is on hold, or is stuck behind such a job.
+   */
   async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
     const read = (id: number): Promise<WireJob> => this.#api.sendPatiently<WireJob>(readCall(id), signal);
     let job: WireJob | undefined = await read(this.id);
@@ -265,11 +268,17 @@ export class Job<Result = unknown> {
     await this.#api.send(new Call("DELETE", `/v1/jobs/${this.id}`, { body }), signal);
   }
 
-  /** Returns the job once it has a new version or new progress. Only a new version is read with its payload. */
-  async #awaitChange(job: WireJob, signal: AbortSignal | undefined): Promise<WireJob> {
+  /** Returns the job once it has a new version or new progress, or `undefined` if it is stuck. */
+  async #awaitChange(job: WireJob, signal: AbortSignal | undefined): Promise<WireJob | undefined> {
     for (;;) {
       const changed = await this.#poll(job, signal);
       if (changed) return changed;
+
+      // A blocked job reports no progress, and the failure of its dependency does not change it.
+      if (job.status === "blocked") {
+        if (await this.#api.waiter.isStuck(job.id, signal)) return undefined;
+        continue;
+      }
 
       // Progress does not change the job's version and ends no long poll. The next poll returns a newer version.
       const call = new Call("GET", `/v1/jobs/${job.id}?fields=version,progress`);

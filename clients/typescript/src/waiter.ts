@@ -79,6 +79,13 @@ export class JobWaiter {
     return settled.finally(unsubscribe);
   }
 
+  /** Returns whether `wait` would reject because the job is stuck. */
+  async isStuck(id: number, signal: AbortSignal | undefined): Promise<boolean> {
+    const call = new Call("GET", `/v1/jobs?ids=${id}&${SELECTION}`);
+    const { stuck = [] } = await this.api.sendPatiently<PollResponse>(call, signal);
+    return stuck.length > 0;
+  }
+
   #enqueue(id: number, caller: Caller): void {
     caller.isLate = false;
     this.#queue.set(id, (this.#queue.get(id) ?? new Set<Caller>()).add(caller));

@@ -268,6 +268,21 @@ test("watch_progress_does_not_read_the_payload_again", async (t) => {
   assert.doesNotMatch(JSON.stringify(responses), /payload/);
 });
 
+test("watch_job_behind_a_failed_dependency_ends", async (t) => {
+  const { raftq, task, work } = setUp(t);
+  const dependency = await raftq.submit(task);
+  const job = await raftq.submit(task, null, { dependsOn: [dependency] });
+  const states = [];
+
+  for await (const { state } of job.watch()) {
+    states.push(state);
+    work(() => assert.fail());
+  }
+
+  assert.deepEqual(states, ["waiting"]);
+  assert.equal((await dependency.info()).state, "failed");
+});
+
 test("cancel_running_job_aborts_its_signal", async (t) => {
   const { raftq, task, work } = setUp(t);
   let signal;
