@@ -188,3 +188,15 @@ export async function parsePayload(schema: PayloadSchema<unknown, unknown>, payl
   });
   throw invalid("payload", problems.join("; "));
 }
+
+/** Like `parsePayload`, for a payload that was JSON. There, `null` also stands for `undefined`, which JSON lacks. */
+export async function parseDecodedPayload(schema: PayloadSchema<unknown, unknown>, payload: unknown): Promise<unknown> {
+  try {
+    return await parsePayload(schema, payload);
+  } catch (error) {
+    if (payload !== null) throw error;
+    const validation = await schema["~standard"].validate(undefined);
+    if (validation.issues) throw error;
+    return validation.value;
+  }
+}

@@ -222,6 +222,20 @@ test("validate_payload_with_a_schema_on_both_sides", async (t) => {
   await assert.rejects(unchecked.result(), { status: "buried", error: /invalid payload/ });
 });
 
+test("submit_without_a_payload_satisfies_a_schema_that_allows_it", async (t) => {
+  const cases = [
+    [z.void(), "undefined"],
+    [z.object({}).optional(), "undefined"],
+    [z.string().default("all"), "all"],
+    [z.string().nullish(), "null"],
+  ];
+  for (const [schema, expected] of cases) {
+    const { raftq, task, work } = setUp(t, { schema });
+    work((payload) => String(payload));
+    assert.equal(await (await raftq.submit(task)).result(), expected);
+  }
+});
+
 test("report_progress_and_logs_reaches_the_submitter_in_order", async (t) => {
   const { raftq, task, work } = setUp(t);
   const progressObserved = new AbortController();

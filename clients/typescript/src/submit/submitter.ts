@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { Api } from "../api.js";
-import { type JobRequest, parsePayload } from "../definition.js";
+import { type JobRequest, parseDecodedPayload, parsePayload } from "../definition.js";
 import { messageOf } from "../errors.js";
 import { Job } from "../job.js";
 import { copyJson } from "../json.js";
@@ -189,7 +189,7 @@ async function checkDecodedPayload({ payload }: JobDraft, request: JobRequest | 
 
   const decoded = copyJson(payload, "payload");
   if (isDeepStrictEqual(decoded, payload)) return;
-  await parsePayload(schema, decoded).catch((error: unknown) => {
+  await parseDecodedPayload(schema, decoded).catch((error: unknown) => {
     const problem = `it does not match its schema after conversion to JSON (${messageOf(error)})`;
     throw invalid("payload", `${problem}; use a schema that converts the value, such as z.coerce.date()`, error);
   });

@@ -2,7 +2,7 @@
 
 import { format } from "node:util";
 import type { Api } from "../api.js";
-import { type JobDefinition, parsePayload } from "../definition.js";
+import { type JobDefinition, parseDecodedPayload } from "../definition.js";
 import { hasCode, RaftqError } from "../errors.js";
 import { checkStorable, encodeJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
@@ -429,7 +429,7 @@ export class Attempt implements ActiveJob {
 
     if (!schema) return call();
     const original = this.payload;
-    this.payload = await parsePayload(schema, original).catch((error: unknown) => {
+    this.payload = await parseDecodedPayload(schema, original).catch((error: unknown) => {
       throw hasCode(error, "invalid") ? new PermanentError(error.message) : error;
     });
     try {
