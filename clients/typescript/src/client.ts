@@ -13,7 +13,7 @@ import { Submitter } from "./submit/submitter.js";
 import type { Method } from "./transport/call.js";
 import type { CallOptions, ClientOptions } from "./transport/options.js";
 import { sendUniqueSignal, type UniqueSignalOptions } from "./unique-signal.js";
-import { checkOptionNames, checkRange, invalid } from "./validate.js";
+import { checkOptionNames, checkRange, describeValue, invalid } from "./validate.js";
 import { Worker, type WorkerOptions } from "./worker/worker.js";
 
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -94,7 +94,9 @@ export class Raftq {
 
   /** Returns a handle to an existing job, without sending a request. */
   job<Result = unknown>(id: number): Job<Result> {
-    if (!Number.isSafeInteger(id) || id < 1) throw invalid("id", `expected a positive integer, but got ${String(id)}`);
+    if (!Number.isSafeInteger(id) || id < 1) {
+      throw invalid("id", `expected a positive integer, but got ${describeValue(id)}`);
+    }
     return new Job(this.#api, id);
   }
 

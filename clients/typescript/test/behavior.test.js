@@ -236,6 +236,13 @@ test("submit_without_a_payload_satisfies_a_schema_that_allows_it", async (t) => 
   }
 });
 
+test("pass_another_type_as_a_number_names_the_type", async (t) => {
+  const { raftq } = setUp(t);
+  assert.throws(() => raftq.job("111"), { code: "invalid", message: /got the string "111"; convert it with Number/ });
+  assert.throws(() => raftq.job(111n), { message: /got 111n$/ });
+  await assert.rejects(raftq.job(111).result({ timeoutMs: "5" }), { message: /got the string "5"/ });
+});
+
 test("report_progress_and_logs_reaches_the_submitter_in_order", async (t) => {
   const { raftq, task, work } = setUp(t);
   const progressObserved = new AbortController();
