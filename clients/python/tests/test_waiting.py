@@ -136,3 +136,33 @@ def test_get_reads_whole_job_only_after_failure(mock: Mock, status: str, selecti
         with pytest.raises(raftq.JobFailed):
             pending.get(10)
     assert selected == ["id,status,kind,outcome", "*"][:selections]
+
+
+def serve_continued_job(mock: Mock, status: str) -> list[int]:
+    """Serves job 7, which has continued as job 8. Returns the IDs of the jobs that were read whole."""
+    whole_reads: list[int] = []
+
+    def respond(request: Request) -> tuple[int, Any]:
+        url = urlsplit(request.path)
+        job_id = int(url.path.split("/")[3])
+        job: dict[str, Any] = {"id": 7, "status": "success", "continued_as": 8} if job_id == 7 else {"id": 8, "status": status}
+        if "fields" not in parse_qs(url.query):
+            whole_reads.append(job_id)
+            job["ops"] = [{"result": job_id}]
+        return 200, {"job": job} if url.path.endswith("/wait") else job
+
+    mock.otherwise = respond
+    return whole_reads
+
+
+def test_poll_reads_whole_job_only_on_demand(mock: Mock) -> None:
+    whole_reads = serve_continued_job(mock, "success")
+    pending: raftq.Pending[int] = raftq.Pending(raftq.Job(raftq.Client(mock.address), 7))
+
+    assert pending.ready()
+    assert pending.state == "succeeded"
+    assert whole_reads == []
+
+    assert pending.job.fields["ops"] == [{"result": 8}]
+    assert pending.job.result == 8
+    assert whole_reads == [8]

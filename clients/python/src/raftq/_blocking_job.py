@@ -28,7 +28,8 @@ class Job(JobFields):
         return super()._field(name)
 
     def _fetch_missing(self) -> bool:
-        self.with_all_fields({**self._fields, **self.client.call(endpoints.job(self.id))})
+        job_id = self._fields.get("id", self.id)  # The fields can be those of a continuation.
+        self.with_all_fields({**self._fields, **self.client.call(endpoints.job(job_id))})
         return True
 
     def _rebuild(self, op: Mapping[str, Any], data: Any, *, is_typed: bool) -> Any:

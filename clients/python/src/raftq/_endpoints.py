@@ -142,6 +142,11 @@ def job(job_id: int) -> Request[Fields]:
     return get(f"/v1/jobs/{job_id}", identity)
 
 
+def status(job_id: int) -> Request[Fields]:
+    """Reads a job without its arguments and output. The node adds the links to its continuations."""
+    return get(f"/v1/jobs/{job_id}", identity, {"fields": "id,status,state"})
+
+
 def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
     """Waits for a version of the job that is newer than `since`. The result is `None` on timeout."""
     wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))

@@ -215,6 +215,8 @@ class AsyncGroup(GroupFields):
 def _has_result(job: JobFields) -> bool:
     if job._has_only_outcome:  # noqa: SLF001
         return True
+    if job._has_only_status:  # noqa: SLF001  A wait reads less than `fields` would.
+        return False
     ops = job.fields.get("ops")
     return job.fields.get("status") == "success" and ops is not None and ops[-1].get("status") == "success"
 

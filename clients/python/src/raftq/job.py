@@ -43,6 +43,8 @@ class JobFields:
 
     #: Whether `fields` contains everything that the node reports, as opposed to a listing's selection.
     _has_all_fields = False
+    #: Whether a poll has replaced `fields` with the status of the job or its latest continuation.
+    _has_only_status = False
     #: After a signal, `stream(after=job.stream_after)` skips what the job had emitted before.
     stream_after: int | None = None
 
@@ -58,8 +60,8 @@ class JobFields:
 
     @property
     def fields(self) -> dict[str, Any]:
-        """The job's fields; see docs/reference/job-fields.md. A wait for only the result leaves the others to be fetched."""
-        if self._has_only_outcome:
+        """The job's fields; see docs/reference/job-fields.md. After a read of only the result or status, this fetches the rest."""
+        if self._has_only_outcome or self._has_only_status:
             self._fetch_missing()
         return self._fields
 
@@ -82,7 +84,7 @@ class JobFields:
         self._changed(response.get("job", {}))
         self.stream_after = response.get("stream_after")
         if response.get("state"):
-            self.fields["state"] = response["state"]
+            self._fields["state"] = response["state"]
         if response.get("state") == "failed":
             log.warning("job %s has failed, so it will not receive the signal until it is retried", self.id)
         return self
@@ -91,6 +93,14 @@ class JobFields:
         """Records a copy of the job, which is complete unless a wait has read only its outcome."""
         self._fields = fields
         self._has_all_fields = "ops" in fields or "outcome" not in fields
+        self._has_only_status = False
+        return self
+
+    def with_status(self, fields: dict[str, Any]) -> Self:
+        """Records the response to `endpoints.status`, which outdates all other fields."""
+        self._fields = fields
+        self._has_all_fields = False
+        self._has_only_status = True
         return self
 
     @property
@@ -102,15 +112,16 @@ class JobFields:
     @property
     def state(self) -> str | None:
         """`waiting`, `scheduled`, `retrying`, `running`, `succeeded`, `failed`, `on_hold` or `canceled`; `None` like `status`."""
-        if "state" in self.fields or self.status is None:
-            return self.fields.get("state")
+        status = self.status
+        if "state" in self._fields or status is None:
+            return self._fields.get("state")
 
-        # The response to a change has only the status.
-        if self.status == "delayed":
+        # An outcome and the response to a change have only the status.
+        if status == "delayed":
             return self._field("state") or ("retrying" if self.fields.get("fail_reason") else "scheduled")
-        if self.status == "buried":
+        if status == "buried":
             return "failed" if self.suspended == "failed" else "on_hold"
-        return STATES.get(self.status, self.status)
+        return STATES.get(status, status)
 
     @property
     def title(self) -> str | None:
@@ -173,8 +184,9 @@ class JobFields:
         return int(self.fields.get("version", 0))
 
     def _changed(self, fields: dict[str, Any]) -> Self:
-        self.fields.pop("state", None)  # The response has only the status.
-        self.fields.update(fields)
+        known = self._fields if self._has_only_status else self.fields
+        known.pop("state", None)  # The response has only the status.
+        known.update(fields)
         return self
 
     def _result_of(self, op: Mapping[str, Any]) -> Any:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Generic, TypeVar
 
+from .. import _endpoints as endpoints
 from ..errors import NotFound
 from ..job import SETTLED, continuation_of
 
@@ -63,11 +64,12 @@ class Pending(Generic[T]):
             return True
 
     def _refresh(self) -> Job:
-        """Like a wait, this gives the handle the fields of the latest continuation."""
-        job = self.job.refresh()
-        while continuation := continuation_of(job.fields):
-            job.with_all_fields(job.client.job(continuation).fields)
-        return job
+        """Like a wait, this gives the handle the status of the latest continuation."""
+        client = self.job.client
+        fields = client.call(endpoints.status(self.id))
+        while continuation := continuation_of(fields):
+            fields = client.call(endpoints.status(continuation))
+        return self.job.with_status(fields)
 
     def __repr__(self) -> str:
         return f"<result of {self.job!r}>"

@@ -38,7 +38,7 @@ DEFAULTS: Fields = {"queue": "default", "priority": 0, "retries": 0, **dict.from
 #: A node applies its size limits only above these sizes.
 SPEC_BYTES_MAX = 1 << 20
 RESULT_BYTES_MAX = 2 << 20
-JOB_PATH = re.compile(r"/v1/jobs/(\d+)(/wait\?.*)?")
+JOB_PATH = re.compile(r"/v1/jobs/(\d+)(/wait)?(\?.*)?")
 
 
 class InlineMode:
