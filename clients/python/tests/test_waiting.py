@@ -166,3 +166,17 @@ def test_poll_reads_whole_job_only_on_demand(mock: Mock) -> None:
     assert pending.job.fields["ops"] == [{"result": 8}]
     assert pending.job.result == 8
     assert whole_reads == [8]
+
+
+def test_get_that_times_out_does_not_read_whole_job(mock: Mock) -> None:
+    whole_reads = serve_continued_job(mock, "running")
+    pending: raftq.Pending[int] = raftq.Pending(raftq.Job(raftq.Client(mock.address), 7))
+
+    with pytest.raises(TimeoutError, match="job 8 is running"):
+        pending.get(0)
+    with pytest.raises(TimeoutError, match="job 8 is running"):
+        asyncio.run(pending.aget(0))
+    assert whole_reads == []
+
+    serve_continued_job(mock, "success")
+    assert pending.get(0) == 8

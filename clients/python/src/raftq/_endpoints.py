@@ -22,6 +22,7 @@ T = TypeVar("T")
 
 # The server's limit for a long poll.
 WAIT_MS_MAX = 60_000
+STATUS_FIELDS = "id,status,state"
 PAGE = 1000
 # The server's limits for one submission, less the bytes around the list of jobs.
 JOBS_PER_REQUEST = 10_000
@@ -144,13 +145,13 @@ def job(job_id: int) -> Request[Fields]:
 
 def status(job_id: int) -> Request[Fields]:
     """Reads a job without its arguments and output. The node adds the links to its continuations."""
-    return get(f"/v1/jobs/{job_id}", identity, {"fields": "id,status,state"})
+    return get(f"/v1/jobs/{job_id}", identity, {"fields": STATUS_FIELDS})
 
 
-def wait(job_id: int, since: int, seconds: float) -> Request[Fields | None]:
+def wait(job_id: int, since: int, seconds: float, fields: str | None = None) -> Request[Fields | None]:
     """Waits for a version of the job that is newer than `since`. The result is `None` on timeout."""
     wait_ms = int(max(min(seconds * 1000, WAIT_MS_MAX), 0))
-    query = {"since": since, "timeout_ms": wait_ms}
+    query = {"since": since, "timeout_ms": wait_ms, "fields": fields}
     return get(f"/v1/jobs/{job_id}/wait", lambda response: response.get("job"), query, wait_ms / 1000)
 
 

@@ -184,7 +184,7 @@ class Client(PicklableClient):
         is_polled = timeout is None or timeout > 0
         with self._waiter.watch((job.id for job in jobs if is_polled), suffices) as watched:
             for job, settled in zip_longest(jobs, watched):
-                waiter = JobWaiter(job, timeout, started)
+                waiter = JobWaiter(job, timeout, started, needs_fields=suffices is None)
                 if settled and not settled.done():
                     with current_loan.get()(job.id):
                         await _completion(settled, waiter.remaining)

@@ -125,7 +125,7 @@ class Client(BaseClient, PicklableClient):
         is_polled = self._is_remote and (timeout is None or timeout > 0)
         with self._waiter.watch((job.id for job in jobs if is_polled), suffices) as watched:
             for job, settled in zip_longest(jobs, watched):
-                waiter = JobWaiter(job, timeout, started)
+                waiter = JobWaiter(job, timeout, started, needs_fields=suffices is None)
                 if settled and not settled.done():
                     with blocking_wait(job.id):
                         futures.wait([settled], waiter.remaining)

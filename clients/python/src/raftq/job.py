@@ -229,8 +229,11 @@ class JobWaiter:
     # The minimum request timeout, so that the final check can complete after the deadline.
     MIN_TIMEOUT_S = 1.0
 
-    def __init__(self, job: JobFields, timeout: float | None, started: float | None = None) -> None:
+    def __init__(self, job: JobFields, timeout: float | None, started: float | None = None, *, needs_fields: bool = True) -> None:
         self._job = job
+        #: Whether the final check reads the whole job. A caller who awaits only a result needs that only once the job has settled.
+        self._needs_fields = needs_fields
+        self._has_polled_status = False
         #: The job, or its latest known continuation.
         self.job_id = job.id
         self._timeout = timeout
@@ -249,19 +252,27 @@ class JobWaiter:
 
     def call(self) -> Request[dict[str, Any] | None]:
         """Returns the final check, which doesn't wait."""
-        return endpoints.wait(self.job_id, 0, 0)
+        self._has_polled_status = not self._needs_fields
+        return endpoints.wait(self.job_id, 0, 0, None if self._needs_fields else endpoints.STATUS_FIELDS)
 
     def follow(self, fields: dict[str, Any] | None) -> bool:
-        """Returns whether the job has continued as a new job, which `call` then checks."""
-        continuation = continuation_of(fields or {})
-        self.job_id = continuation or self.job_id
-        return continuation is not None
+        """Returns whether the job has continued as a new job, or has settled with an unread outcome. `call` then reads that."""
+        if continuation := continuation_of(fields or {}):
+            self.job_id = continuation
+            return True
+        if self._has_polled_status and fields and fields["status"] in SETTLED:
+            self._needs_fields = True
+            return True
+        return False
 
     def ended(self, fields: dict[str, Any] | None) -> bool:
         """Returns whether the job has succeeded. Raises `JobFailed` if the job failed."""
         if fields is None:
             return False
-        self._job.with_all_fields(fields)
+        if self._has_polled_status:
+            self._job.with_status(fields)
+        else:
+            self._job.with_all_fields(fields)
         if fields["status"] != "success" and fields["status"] in SETTLED:
             raise JobFailed(fields.get("id", self.job_id), fields)
         return bool(fields["status"] == "success")
