@@ -180,5 +180,6 @@ def test_workflow_guide_orders_and_recipes_behave_as_described(run_guide: RunGui
     for number in range(100):
         account = client.send_signal("account-ann", "deposit", {"request": number, "amount": 1})
     eventually(lambda: client.count(filter="progress.balance > 104"))
+    assert "balance-0" in [step["name"] for step in client.request("GET", f"/v1/jobs/{account.id}/steps")["steps"]]
     account.cancel()
     assert approved.wait(60).result == "shipped 2 parcels to ann"
