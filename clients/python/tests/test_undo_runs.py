@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import pathlib
+from collections.abc import Callable
+from typing import Any
 
 import pytest
 from test_runtime import App
@@ -58,3 +61,18 @@ def test_undo_of_steps_gathered_from_a_loop_sees_its_own_item(flows: Flows, meth
 
     assert failure(flows.start(order)).reason == "step_failed"
     assert sorted(flows.effects) == ["a", "b", "c"]
+
+
+@pytest.mark.parametrize(
+    "use", [json.dumps, lambda order: isinstance(order, dict), lambda order: order | {}], ids=["json", "isinstance", "operator"]
+)
+def test_undo_that_passes_on_a_changed_dict_names_cause_and_way_out(flows: Flows, use: Callable[[Any], object]) -> None:
+    def checkout() -> None:
+        order = {"status": "new"}
+        current_task().step("charge", int, undo=lambda: use(order))
+        order["status"] = "paid"
+        current_task().step("ship", sold_out)
+
+    error = failure(flows.start(checkout)).error
+    assert "has changed since its step was called" in error
+    assert "argument" in error

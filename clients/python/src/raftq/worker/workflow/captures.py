@@ -155,6 +155,12 @@ class _Guard:
         _stop(self._label)
 
     __contains__ = __eq__ = __hash__ = __iter__ = __len__ = __repr__ = _read
+    # `isinstance` and `json` ask for the class. Code that takes the guard for an unknown type would go wrong.
+    __class__ = property(_read)  # type: ignore[assignment]
+
+
+# Operators and C extensions bypass `__class__`, and put this name into their own errors.
+_Guard.__name__ = "container that has changed since its step was called; pass it to the step as an argument"
 
 
 def _stop(what: str, /, *_args: object, **_kwargs: object) -> NoReturn:
