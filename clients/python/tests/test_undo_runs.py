@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import pathlib
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -76,3 +76,30 @@ def test_undo_that_passes_on_a_changed_dict_names_cause_and_way_out(flows: Flows
     error = failure(flows.start(checkout)).error
     assert "has changed since its step was called" in error
     assert "argument" in error
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+def test_return_without_awaiting_steps_fails_job_and_names_them(flows: Flows) -> None:
+    async def order() -> None:
+        steps: Any = current_task().aio
+        await asyncio.gather(steps.step("reserve", int))
+        steps.step("charge", int)
+        steps.wait_for("approval")
+        steps.changed("split")
+        steps.step("skipped", int).close()
+
+    assert "never awaited the steps 'charge', 'approval', 'changed(split)';" in failure(flows.start(order)).error
+
+
+@pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+@pytest.mark.parametrize("is_wrapped", [False, True], ids=["direct", "wrapped"])
+def test_step_whose_task_is_canceled_before_its_start_is_skipped(flows: Flows, is_wrapped: bool) -> None:
+    async def wrap(step: Awaitable[None]) -> None:
+        await step
+
+    async def order() -> None:
+        step = current_task().aio.step("mail", flows.effect, "mail")
+        asyncio.ensure_future(wrap(step) if is_wrapped else step).cancel()
+
+    flows.start(order).get(60)
+    assert flows.effects == []

@@ -91,6 +91,7 @@ class AsyncWork:
         self.requests: WeakSet[asyncio.Future[Any]] = WeakSet()
         self.timers: WeakSet[asyncio.TimerHandle] = WeakSet()
         self.has_expired_timer = False
+        self._has_canceled_task = False
 
     @property
     def current(self) -> ObservedCoroutine | None:
@@ -139,7 +140,11 @@ class AsyncWork:
 
     def add_task(self, task: asyncio.Task[Any], coroutine: ObservedCoroutine) -> None:
         self._tasks[task] = coroutine
-        task.add_done_callback(self._tasks.pop)
+        task.add_done_callback(self._remove_task)
+
+    def _remove_task(self, task: asyncio.Task[Any]) -> None:
+        del self._tasks[task]
+        self._has_canceled_task |= task.cancelled()
 
     def park(self, turn: StepTurn) -> None:
         """Notes a wait for a step. A `with task` block has no coroutine of its own that would report it."""
@@ -155,6 +160,11 @@ class AsyncWork:
     @property
     def has_other_tasks(self) -> bool:
         return len(self._tasks) > 1
+
+    @property
+    def may_have_stopped_task(self) -> bool:
+        """Whether a handler that has ended may have canceled one of its tasks, or left one behind."""
+        return self._has_canceled_task or self.has_other_tasks or not self._is_observed
 
     @property
     def has_timed_wait(self) -> bool:

@@ -131,7 +131,8 @@ class _BlockingSteps(_Steps):
 
 
 class _AsyncSteps(_Steps):
-    # The methods that take an undo are not `async def`, because they must see its variables before the caller's loop moves on.
+    # The methods are not `async def`, because they must see an undo's variables before the caller's loop moves on, and because
+    # the run must know of a call that the handler never awaits.
 
     @overload
     async def step(self, name: str, function: Callable[..., Awaitable[T]], /, *args: Any, undo: Undo, **kwargs: Any) -> T: ...
@@ -163,13 +164,15 @@ class _AsyncSteps(_Steps):
         """See `Task.call`."""
         return _call_async(self._run, self._waits.call(name, job, undo=undo))
 
-    async def sleep(self, name: str, duration: float | timedelta) -> None:
+    def sleep(self, name: str, duration: float | timedelta) -> Coroutine[Any, Any, None]:
         """See `Task.sleep`."""
-        await _call_async(self._run, self._waits.sleep(name, duration))
+        return _call_async(self._run, self._waits.sleep(name, duration))
 
-    async def wait_for(self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None) -> Any:
+    def wait_for(
+        self, name: str, *, timeout: float | timedelta | None = None, signal: str | None = None
+    ) -> Coroutine[Any, Any, Any]:
         """See `Task.wait_for`."""
-        return await _call_async(self._run, self._waits.wait_for(name, timeout=timeout, signal=signal))
+        return _call_async(self._run, self._waits.wait_for(name, timeout=timeout, signal=signal))
 
 
 class WorkflowMethods(_BlockingSteps):
@@ -350,14 +353,20 @@ class AsyncWorkflowMethods(AsyncLimitedSteps):
         """See `Task.using`."""
         return AsyncLimitedSteps(self._task, _BRANCHES.using(timeout_s=timeout_s, retries=retries, **unknown))
 
-    async def changed(self, name: str) -> bool:
+    def changed(self, name: str) -> Coroutine[Any, Any, bool]:
         """See `Task.changed`."""
+        return self._run.expect_await(f"changed({name})", self._changed(name))
+
+    async def _changed(self, name: str) -> bool:
         if marker := self._run.decide_change(name):
             await self.step(marker, bool, 1)
         return self._run.changes[name]
 
-    async def race(self, branches: Mapping[Any, Branch]) -> Winner:
+    def race(self, branches: Mapping[Any, Branch]) -> Coroutine[Any, Any, Winner]:
         """See `Task.race`."""
+        return self._run.expect_await("race", self._race(branches))
+
+    async def _race(self, branches: Mapping[Any, Branch]) -> Winner:
         return winner_of(branches, *await self._run.call_async(partial(enter_race, self._run, branches)))
 
     async def inputs(self) -> list[JobResult]:
@@ -371,7 +380,11 @@ def _call(run: RunState, branch: Branch) -> Any:
     return run.call(lambda: [branch.enter(run)])[1]
 
 
-async def _call_async(run: RunState, branch: Branch) -> Any:
+def _call_async(run: RunState, branch: Branch) -> Coroutine[Any, Any, Any]:
+    return run.expect_await(branch.name, _await_step(run, branch))
+
+
+async def _await_step(run: RunState, branch: Branch) -> Any:
     return (await run.call_async(lambda: [branch.enter(run)]))[1]
 
 

@@ -8,10 +8,11 @@ The cluster assigns every order, so a step's outcome always comes from the histo
 
 from __future__ import annotations
 
+import inspect
 import math
 import threading
-from collections.abc import Callable, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, NoReturn
+from collections.abc import Callable, Coroutine, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from ..._running_job import has_own_process
 from ..._transport.clock import now
@@ -35,6 +36,8 @@ if TYPE_CHECKING:
     from .._client import WorkerClient
     from .awaiting import CallScheduler
     from .child_job import ChildJob
+
+T = TypeVar("T")
 
 # How long a run that must stop still waits for the commit of its finished steps.
 LAST_COMMIT_S = 1.0
@@ -81,6 +84,8 @@ class RunState(RunRules):
         #: Whether the handler has passed on a step's error, and the steps that it had left behind when it returned or continued.
         self.has_step_failed = False
         self.unreceived: dict[str, None] = {}
+        #: The coroutines that the handler has created through `task.aio`, with the names of their steps.
+        self._coroutines: dict[Coroutine[Any, Any, Any], str] = {}
 
         self.is_reviewed = False
         self._is_loaded = False
@@ -95,6 +100,10 @@ class RunState(RunRules):
         from .awaiting import CallScheduler  # noqa: PLC0415  That module imports asyncio, which is slow.
 
         return await CallScheduler.of(self).call(enter)
+
+    def expect_await(self, name: str, coroutine: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+        self._coroutines[coroutine] = name
+        return coroutine
 
     def open_call(self, enter: Enter, on_ready: Callable[[Call], None] = lambda _: None) -> Call:
         """Registers a call. The caller must end it with `give_up`, even after `deliver`."""
@@ -231,8 +240,7 @@ class RunState(RunRules):
         elif is_leaving:
             if self.is_behind:
                 self._replace_ending(Interrupted() if self.must_stop else skipped(self.position.missing))
-            elif self.unreceived and not self.has_step_failed:
-                cause = f"it has not received the outcomes of the steps {list_steps(self.unreceived)}; await or cancel them first"
+            elif not self.has_step_failed and (cause := self._describe_unfinished_steps()):
                 failure = Fail(INVALID_STEP, f"cannot end the workflow: {cause}", retryable=False)
                 self._replace_ending(Interrupted() if self.must_stop else failure)
             with self.changed:
@@ -415,6 +423,18 @@ class RunState(RunRules):
             self.decides_outcome = True
             self.is_closed = self.has_step_failed = False
             self.failed_steps = []
+
+    def _describe_unfinished_steps(self) -> str | None:
+        if self.unreceived:
+            return f"it has not received the outcomes of the steps {list_steps(self.unreceived)}; await or cancel them first"
+
+        # A task that is stopped can drop a coroutine that it was going to await. The tasks of a handler's own loop are unknown.
+        work = self.scope.async_work
+        may_have_stopped_task = bool(self.schedulers) if work is None else work.may_have_stopped_task
+        names = [name for call, name in self._coroutines.items() if inspect.getcoroutinestate(call) == inspect.CORO_CREATED]
+        if names and not may_have_stopped_task:
+            return f"it has never awaited the steps {list_steps(names)}; add `await`, or `close()` a coroutine to skip its step"
+        return None
 
     def _note_unreceived(self) -> None:
         steps = (step for _, step in self.calls.values() if step.type in ("run", "children") and step is not self.origin_step)
