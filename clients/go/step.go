@@ -61,11 +61,12 @@ func StepRetries(count int) StepOption { return func(o *stepOptions) { o.retries
 // the undos of all started steps run in reverse order, as durable steps.
 //
 // R is the step's result type, which is a slice for [AllWith]. The result is nil if the step has not succeeded, and may
-// then have had all, part or none of its effect.
+// then have had all, part or none of its effect. If only some children have succeeded, the slice has zero values for the
+// others. To tell them apart, let R be a slice of pointers.
 func Undo[R any](function func(ctx context.Context, result *R) error) StepOption {
 	return func(o *stepOptions) {
 		o.undo = func(ctx context.Context, stored *storedStep) error {
-			if stored.Status != stepSuccess {
+			if stored.Status != stepSuccess && !stored.hasSuccessfulChild() {
 				return function(ctx, nil)
 			}
 			result := new(R)

@@ -70,9 +70,15 @@ func newStepError(stored *storedStep) *StepError {
 	if stored.ErrorType != "" && stored.ErrorType != plainErrorType {
 		message = strings.TrimPrefix(message, stored.ErrorType+": ")
 	}
+
+	// A step that its children have not decided lists them only for its undo.
+	var children []Result
+	if stored.Status == stepFailure && stored.Error == "" {
+		children = slices.Clone(stored.results)
+	}
 	return &StepError{
 		Step: stored.Name, Message: message, Type: stored.ErrorType, Reason: stored.Reason, Data: slices.Clone(stored.Data),
-		TimedOut: stored.Status == stepTimeout, Children: slices.Clone(stored.results),
+		TimedOut: stored.Status == stepTimeout, Children: children,
 	}
 }
 

@@ -135,6 +135,10 @@ func (s *storedStep) hasFailed() bool {
 	return s != nil && (s.Status == stepFailure || s.Status == stepTimeout)
 }
 
+func (s *storedStep) hasSuccessfulChild() bool {
+	return slices.ContainsFunc(s.results, func(child Result) bool { return child.Status == StatusSuccess })
+}
+
 // value returns the result as JSON, which is a list for a step with children.
 func (s *storedStep) value() []byte {
 	if s.Type != stepChildren {

@@ -165,6 +165,26 @@ def test_failed_undo_stays_pending_until_retry_or_force(scenario: Scenario) -> N
     assert [undone(worker, job_id)[3:] for job_id in jobs] == [["charge", "reserve"], []]
 
 
+def test_undo_of_failed_or_canceled_step_receives_results_of_children_that_succeeded(scenario: Scenario) -> None:
+    def book_beside(instruction: Json) -> int:
+        children = [scenario.spec("workflow", [instruction]), scenario.spec(args="seat")]
+        return enqueue(scenario, {"all": "book", "jobs": children, "undo": {}})
+
+    def has_seat(job_id: int) -> bool:
+        children = scenario.cluster.request("GET", f"/v1/jobs/{job_id}/steps")["children"]
+        return any(child.get("status") == "success" for child in children)
+
+    failed, canceled = book_beside(FAILING_AUDIT), book_beside(APPROVAL)
+    worker = scenario.worker(slots=4)
+    until("a child to succeed", lambda: has_seat(canceled))
+    wait_until_suspended_at(scenario, canceled, "book")
+    scenario.cancel(canceled)
+
+    for job_id in (failed, canceled):
+        scenario.finished_job(job_id)
+        assert [event["result"] for event in worker.events("undo", job=job_id)] == [[None, "seat"]]
+
+
 def test_parent_undoes_after_its_child(scenario: Scenario) -> None:
     child = scenario.spec("workflow", [CHARGE | {"undo": {"hold": str(scenario.release_file)}}, APPROVAL])
     parent = enqueue(scenario, RESERVE, {"all": "payment", "jobs": [child], "undo": {}})

@@ -10,7 +10,8 @@ type ResultsOf<Requests> = { -readonly [Index in keyof Requests]: ResultOf<Reque
 export interface UndoOptions<Result = unknown> {
   /**
    * Runs after a cancellation or an uncaught step failure, if this step has started. It can run more than once. The
-   * result is undefined unless the step has succeeded, and the step might then have had no effect.
+   * result is undefined unless the step has succeeded, and the step might then have had no effect. If only some children
+   * of `all` have succeeded, the result is an array with undefined for the others.
    */
   undo?: ((result: Result | undefined) => unknown) | undefined;
 }
@@ -83,7 +84,7 @@ export interface ActiveJob<Payload = unknown> {
   readonly all: <const Requests extends readonly JobRequest[]>(
     name: string,
     requests: Requests,
-    options?: UndoOptions<NoInfer<ResultsOf<Requests>>>,
+    options?: UndoOptions<NoInfer<Partial<ResultsOf<Requests>>>>,
   ) => Promise<ResultsOf<Requests>>;
   /** Like `all`, for one child job. */
   readonly child: <Result>(

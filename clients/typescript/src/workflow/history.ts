@@ -52,9 +52,18 @@ export function decodeOutcome(step: StoredStep): StepOutcome {
   if (status === "success") return { value: step.type === "sleep" ? undefined : decodeJson(step.json) };
   if (status === "abandoned") return { error: abandonedError(name) };
   const { data, children } = decodeJson(step.json) as { data: unknown; children: WireChild[] };
-  const outcomes = children.map((child) => new JobOutcome(child));
+  // A step that has its own error lists its children only for its undo.
+  const outcomes = (error ? [] : children).map((child) => new JobOutcome(child));
   const failure = { timedOut: status === "timeout", error, errorType, reason, data, children: outcomes };
   return { error: createStepError(name, failure, step.thrown) };
+}
+
+/** Returns undefined if neither the step nor any of its children has succeeded. */
+export function decodeForUndo(step: StoredStep): unknown {
+  if (step.status === "success") return decodeJson(step.json);
+  const { children } = decodeJson(step.json) as { children: WireChild[] };
+  const results = children.map((child) => (child.status === "success" ? (child.result ?? null) : undefined));
+  return results.some((result) => result !== undefined) ? results : undefined;
 }
 
 export class StepHistory {

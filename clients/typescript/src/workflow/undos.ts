@@ -4,7 +4,7 @@ import { JobDefinition, type JobRequest } from "../definition.js";
 import type { UndoOptions } from "../worker/handler.js";
 import { StepAction } from "./action.js";
 import { undoName } from "./encode.js";
-import { decodeOutcome, type StepHistory } from "./history.js";
+import { decodeForUndo, type StepHistory } from "./history.js";
 import { misuse } from "./rules.js";
 
 export class Undos {
@@ -37,8 +37,7 @@ export class Undos {
     if (!this.owner) return;
 
     const code = async (): Promise<void> => {
-      const outcome = stored?.status === "success" ? decodeOutcome(stored) : {};
-      const returned = await undo((outcome as { value?: unknown }).value as never);
+      const returned = await undo((stored && decodeForUndo(stored)) as never);
       if ((returned as JobRequest | undefined)?.definition instanceof JobDefinition) {
         throw misuse(
           `cannot undo step "${name}": its undo returns a request, which runs nothing; pass it to submitAll`,

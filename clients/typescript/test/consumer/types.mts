@@ -28,7 +28,9 @@ raftq.worker().handle(defineJob("flow"), async (_, job) => {
   (await job.step("book", async () => ({ id: 1 }), { undo: (booking) => booking?.id.toFixed() })).id satisfies number;
   // @ts-expect-error A step that has failed has no result.
   await job.child("undone", square.with({ n: 2 }), { undo: (result) => result.toFixed() });
-  await job.all("all undone", requests, { undo: (results) => results satisfies number[] | undefined });
+  await job.all("all undone", requests, { undo: (results) => results satisfies (number | undefined)[] | undefined });
+  // @ts-expect-error A child that has failed has no result.
+  await job.all("some undone", requests, { undo: (results) => results?.map((result) => result.toFixed()) });
   const approved = await job.waitFor<boolean>("approval");
   const first = await job.race({ squared: job.child("fast", square.with({ n: 2 })), late: job.sleep("limit", 1_000) });
   if (first.winner === "squared") first.value satisfies number;

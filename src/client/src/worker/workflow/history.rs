@@ -7,7 +7,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::value::RawValue;
 
 use super::StepError;
-use crate::JobOutcome;
+use crate::{JobOutcome, JobStatus};
 
 /// An estimate of the memory that a step or a child needs besides its values.
 const BYTES_PER_RECORD: usize = 256;
@@ -129,11 +129,24 @@ impl StoredStep {
 
     /// Returns the outcome of a step that has an order.
     pub fn outcome(&self) -> StepOutcome {
-        let children = self.children.iter().cloned().map(JobOutcome::of_child).collect();
-        match self.record.status {
-            StepStatus::Success => Ok(StepOutput { result: self.record.result.clone(), children }),
-            _ => Err(StepError::from_record(&self.record, children)),
+        let record = &self.record;
+        match record.status {
+            StepStatus::Success => Ok(self.output()),
+            StepStatus::Error if record.error.is_none() => Err(StepError::from_record(record, self.output().children)),
+            // A step that its children have not decided lists them only for its undo.
+            _ => Err(StepError::from_record(record, Vec::new())),
         }
+    }
+
+    /// Returns `None` if neither the step nor any of its children has succeeded.
+    pub fn output_for_undo(&self) -> Option<StepOutput> {
+        let output = self.output();
+        (self.record.status == StepStatus::Success || output.children.iter().any(has_succeeded)).then_some(output)
+    }
+
+    fn output(&self) -> StepOutput {
+        let children = self.children.iter().cloned().map(JobOutcome::of_child).collect();
+        StepOutput { result: self.record.result.clone(), children }
     }
 
     fn bytes(&self) -> usize {
@@ -152,6 +165,16 @@ impl StepOutput {
     pub fn values<T: DeserializeOwned>(self) -> serde_json::Result<Vec<T>> {
         self.children.iter().map(|child| child.result().map_err(serde::de::Error::custom)).collect()
     }
+
+    /// Has `None` for each child that has not succeeded.
+    pub fn partial_values<T: DeserializeOwned>(self) -> serde_json::Result<Vec<Option<T>>> {
+        let results = self.children.iter().map(|child| has_succeeded(child).then(|| child.result::<T>()));
+        results.map(|result| result.transpose().map_err(serde::de::Error::custom)).collect()
+    }
+}
+
+fn has_succeeded(child: &JobOutcome) -> bool {
+    child.status == Some(JobStatus::Success)
 }
 
 fn record_bytes(value: Option<&RawValue>, error: Option<&str>) -> usize {

@@ -30,6 +30,7 @@ use crate::{
 };
 
 type ChildResults<T> = Result<Vec<T>, StepError>;
+type PartialResults<T> = Vec<Option<T>>;
 
 const RESULT_BYTES_MAX: usize = 2 << 20;
 
@@ -120,14 +121,16 @@ impl Task {
 
     /// Submits child jobs, waits until each has ended, and returns their results in input order.
     ///
+    /// An [undo](StepFuture::undo) receives an `Option` for each child, which is `None` unless the child has succeeded.
+    ///
     /// # Errors
     /// If any child did not succeed. [`StepError::children`] has every outcome.
     pub fn all<J: ChildJob>(
         &self,
         name: impl AsRef<str>,
         jobs: impl IntoIterator<Item = J>,
-    ) -> StepFuture<Vec<J::Output>, impl Future<Output = ChildResults<J::Output>>> {
-        self.children(name, jobs.into_iter().map(J::into_job).collect(), StepOutput::values)
+    ) -> StepFuture<PartialResults<J::Output>, impl Future<Output = ChildResults<J::Output>>> {
+        self.children(name, jobs.into_iter().map(J::into_job).collect(), StepOutput::values, StepOutput::partial_values)
     }
 
     /// Like [`Task::all`], for one job.
@@ -136,7 +139,8 @@ impl Task {
         name: impl AsRef<str>,
         job: J,
     ) -> StepFuture<J::Output, impl Future<Output = Result<J::Output, StepError>>> {
-        self.children(name, vec![job.into_job()], |output| Ok(output.values()?.remove(0)))
+        let decode: Decoder<J::Output> = |output| Ok(output.values()?.remove(0));
+        self.children(name, vec![job.into_job()], decode, decode)
     }
 
     /// Waits for `duration`, which counts from the first time that a run reaches this step.
@@ -146,12 +150,13 @@ impl Task {
         Step::new(self, name.as_ref()).wait(shape, define, |_| Ok(())).await
     }
 
-    fn children<T>(
+    fn children<T, U>(
         &self,
         name: impl AsRef<str>,
         jobs: Vec<NewJob>,
         decode: Decoder<T>,
-    ) -> StepFuture<T, impl Future<Output = Result<T, StepError>>> {
+        decode_for_undo: Decoder<U>,
+    ) -> StepFuture<U, impl Future<Output = Result<T, StepError>>> {
         let step = Step::new(self, name.as_ref());
         let digest = Some(NewJob::digest(&jobs));
         let shape =
@@ -160,7 +165,7 @@ impl Task {
             let jobs = jobs.into_iter().map(|job| self.client().encode_child(job));
             Ok(StepSpec { jobs: jobs.collect::<Result<_, _>>()?, digest, ..StepSpec::default() })
         };
-        StepFuture { undo: Arc::clone(&step.undo), decode, future: step.wait(shape, define, decode) }
+        StepFuture { undo: Arc::clone(&step.undo), decode: decode_for_undo, future: step.wait(shape, define, decode) }
     }
 }
 

@@ -16,7 +16,7 @@ pub(in crate::worker) type Undo = Box<dyn FnOnce(Option<StepOutput>) -> BoxFutur
 pub(super) type Decoder<T> = fn(StepOutput) -> serde_json::Result<T>;
 
 pin_project_lite::pin_project! {
-    /// The future of a step that runs code or children, and whose result is a `T`.
+    /// The future of a step that runs code or children, and whose undo receives a `T`.
     #[must_use = "a step does nothing until you await it"]
     pub struct StepFuture<T, F> {
         #[pin]
@@ -30,8 +30,9 @@ impl<T: 'static, F> StepFuture<T, F> {
     /// Declares how to undo the step. After a cancellation, or if the handler returns a step's error, the undos of all
     /// started steps run in reverse order.
     ///
-    /// `code` receives the step's result, or `None` if the step has not succeeded, in which case it might still have had
-    /// its effect. It runs after the handler has ended, so it must own its data. Like a step, it can run more than once.
+    /// `code` receives the step's result, or `None` if neither the step nor any of its children has succeeded, in which
+    /// case it might still have had its effect. It runs after the handler has ended, so it must own its data. Like a step,
+    /// it can run more than once.
     pub fn undo<R>(self, code: impl FnOnce(Option<T>) -> R + Send + 'static) -> Self
     where
         R: Future<Output = Result<(), Failure>> + Send + 'static,

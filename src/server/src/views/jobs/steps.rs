@@ -144,10 +144,12 @@ impl<'a> PageBuilder<'a> {
         }
     }
 
-    /// A worker sees the children of a step only together with the outcome that they have decided.
+    /// A worker sees the children of a step together with the outcome that they have decided, or if it may have to undo
+    /// their work. That must not depend on whether the job is undoing yet, because workers cache what they have read.
     fn step_with_visible_children(&self, position: u32) -> Option<Step> {
         let step = self.as_seen(*read_step(self.rows, self.id(position))?)?;
-        let is_visible = matches!(self.reader, StepReader::Viewer(_)) || step.is_decided_wait();
+        let is_undoable = step.undo == StepUndo::Pending && step.status != StepStatus::Waiting;
+        let is_visible = matches!(self.reader, StepReader::Viewer(_)) || step.is_decided_wait() || is_undoable;
         (is_visible && !step.is_discarded).then_some(step)
     }
 

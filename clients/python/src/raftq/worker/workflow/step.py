@@ -103,8 +103,8 @@ class Step:
     def encode(self, fields: Mapping[str, Any]) -> None:
         self.encoded = to_json({"name": self.name, "type": self.type, **fields})
 
-    def child_results(self) -> list[JobResult]:
-        records = (self.record or {}).get("jobs", ())
+    def child_results(self, stored: Fields | None = None) -> list[JobResult]:
+        records = (stored or self.record or {}).get("jobs", ())
         return [JobResult(record, rebuild) for record, rebuild in zip(records, self.rebuild)]
 
     def failure(self) -> StepFailed:
@@ -114,7 +114,8 @@ class Step:
                 self.name, f"the signal {record.get('signal', self.name)!r} did not arrive in time", timed_out=True
             )
 
-        children = self.child_results()
+        # A step that has its own error lists its children only for its undo.
+        children = [] if record.get("error") else self.child_results()
         failed = [child for child in children if child.status != "success"]
         if record.get("reason") == "canceled" or not failed:
             details: Fields = {name: record.get(name) for name in ("error_type", "reason", "data")}

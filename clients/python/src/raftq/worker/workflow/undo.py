@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 import math
 from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Any
@@ -75,10 +76,24 @@ def run_all(run: RunState, stop: BaseException | None, wait: Await) -> BaseExcep
     return find_missing(run, stop) or Undone()
 
 
+def _result_of(run: RunState, step: Step) -> Any:
+    """Returns `None` if neither the step nor any of its children has succeeded."""
+    if step.status == "success":
+        return run.value_of(step)
+
+    # A step that was canceled has no record.
+    stored = run.history.steps.get(step.name)
+    children = [] if stored is None else step.child_results(json.loads(stored.encoded))
+    if not any(child.status == "success" for child in children):
+        return None
+    results = [child.result if child.status == "success" else None for child in children]
+    return results[0] if step.is_single else results
+
+
 def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Await) -> Step:
     undo = Step(f"undo({step.name})", "run", None)
     started_at = now()
-    arguments = {"result": run.value_of(step) if step.status == "success" else None} if step.undo_takes_result else {}
+    arguments = {"result": _result_of(run, step)} if step.undo_takes_result else {}
     result = None
     try:
         with run.inside(undo):

@@ -13,7 +13,10 @@ use crate::{
     Failure, Interrupt,
     worker::{
         lease,
-        workflow::{history::StepOutput, undo::Undo},
+        workflow::{
+            history::{StepOutput, StoredStep},
+            undo::Undo,
+        },
     },
 };
 
@@ -57,7 +60,7 @@ impl Run {
         let is_due = |name: &&Arc<str>| self.has_started(name) && self.stored_undo(name) != Some(UndoStatus::Done);
         let due = self.undos.declared.iter().filter(is_due).filter(|name| Some(position(name)) > blocker);
         let mut due: Vec<_> =
-            due.map(|name| (Arc::clone(name), self.history.get(name).and_then(|it| it.outcome().ok()))).collect();
+            due.map(|name| (Arc::clone(name), self.history.get(name).and_then(StoredStep::output_for_undo))).collect();
         due.sort_by_key(|(name, _)| Reverse(position(name)));
 
         if self.is_stopping {
