@@ -359,8 +359,16 @@ def test_result_that_looks_like_a_marker_arrives_equal(client: raftq.Client) -> 
 def test_key_that_is_not_a_string_is_rejected_without_a_function(client: raftq.Client) -> None:
     with pytest.raises(TypeError, match="the key 1 is not a string"):
         client.submit(kind="count", args={1: 10})
-    with client.testing(handlers={"count": lambda _: {1: 10}}), pytest.raises(raftq.ResultDiscarded, match="the key 1"):
-        _ = client.submit(kind="count", retries=1).wait().result
+    with client.testing(handlers={"count": lambda _: {1: 10}}), pytest.raises(raftq.JobFailed, match="the key 1"):
+        client.submit(kind="count", retries=1).wait()
+
+
+def test_unencodable_result_of_plain_kind_fails_without_retry(client: raftq.Client) -> None:
+    count = client.task("count", kind="count", retries=1)(lambda: {1: 10})
+
+    with pytest.raises(raftq.JobFailed, match="cannot store the result") as raised:
+        count.delay().get()
+    assert raised.value.reason == "result"
 
 
 @pytest.mark.parametrize(

@@ -50,10 +50,8 @@ def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> 
 
     assert jobs[0].wait(10).result == 3
 
-    done = jobs.pop().wait(10)
-    with pytest.raises(raftq.ResultDiscarded, match="Out of range float"):
-        _ = done.result
-    assert any("not valid JSON" in line["text"] for line in done.log()), "the work has been done, so it must not be done again"
+    with pytest.raises(raftq.JobFailed, match="Out of range float"):
+        jobs.pop().wait(10)
 
     reasons = []
     for job in jobs[1:]:

@@ -415,7 +415,10 @@ class Task(TaskUpdates):
         try:
             self._succeed_with(self.result, (), remove=self.is_removed, is_json=self.result is self.json_result)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
-            self.succeed(discard_result(self, cause), remove=self.is_removed)
+            try:
+                self.succeed(discard_result(self, cause), remove=self.is_removed)
+            except Fail as failure:
+                self._fail(failure)
 
     def _fail(self, error: BaseException) -> None:
         if isinstance(error, Fail):
@@ -540,7 +543,12 @@ def as_fail(task: Task, error: BaseException) -> Fail:
 
 
 def discard_result(task: Task, cause: Exception) -> object:
-    """Returns the marker to store for a result that can't be encoded. Failing the job would repeat work that is done."""
+    """Returns the marker to store for a function call's result that can't be encoded, because the call's work is done.
+
+    Raises a permanent `Fail` for any other kind, whose readers in other languages would take the marker for the result.
+    """
+    if task.kind.partition(":")[0] != "python":
+        raise Fail("result", f"cannot store the result: {cause}", retryable=False) from cause
     log.warning("job %s succeeded, but its result is not valid JSON and was discarded: %s", task.id, cause)
     task.log(f"the result is not valid JSON and was discarded: {cause}")
     return _results.discarded(head(str(cause), MESSAGE_BYTES_MAX))
