@@ -63,6 +63,14 @@ describe("deploys", { concurrency: true }, () => {
       await assert.rejects(check(handler), { code: "diverged", message: new RegExp(`job ${job.id}: .*${problem}`) });
     }
 
+    const renamed = raftq.worker().handle(defineJob("renamed"), nothing);
+    const { queue } = flow.defaults;
+    await assert.rejects(checkReplays(renamed, { queue }), {
+      code: "diverged",
+      message: new RegExp(`job ${job.id}: no handler serves the kind flow`),
+    });
+    assert.equal(await checkReplays(renamed, { queue, filter: 'kind = "renamed"' }), 0);
+
     assert.deepEqual(effects, ["charge"]);
     assert.deepEqual(await read(), stored);
     assert.equal(await raftq.countJobs({ queue: flow.defaults.queue }), 1);

@@ -17,8 +17,8 @@ const FIELDS = "id,queue,name,meta,tenant,checkpoint,retries,ops";
 const UNFINISHED = ["waiting", "scheduled", "retrying", "running", "on_hold"] as const;
 
 /**
- * Replays the unfinished workflows that `worker` has handlers for, and returns their number. Throws the code `diverged`
- * if any of them could not continue or undo its steps. No step runs, and the client sends no write.
+ * Replays the unfinished workflows with the handlers of `worker`, and returns their number. Throws the code `diverged`
+ * if any of them has no handler, or could not continue or undo its steps. No step runs, and the client sends no write.
  */
 export async function checkReplays(worker: Worker, selection: JobSelection = {}): Promise<number> {
   const { settings } = worker;
@@ -37,13 +37,18 @@ export async function checkReplays(worker: Worker, selection: JobSelection = {})
   });
 }
 
-/** Returns the ID and the problem of a workflow, unless the worker cannot run it or the job is gone. */
+/** Returns the ID and the problem of a workflow, unless the job has finished or is gone. */
 async function replay(job: Required<Job>, settings: SessionSettings): Promise<{ id: number; problem?: string }[]> {
   const op = job.ops.find(({ status }) => status !== "success");
-  const registration = op && settings.registrations.get(op.kind);
-  if (!registration) return [];
+  if (!op) return [];
 
   const { id } = job;
+  const registration = settings.registrations.get(op.kind);
+  if (!registration) {
+    const hint = "restore the handler, or leave other workers' jobs out with `queue` or `filter`";
+    return [{ id, problem: `no handler serves the kind ${op.kind}; ${hint}` }];
+  }
+
   const read = <Response>(route: string): Promise<Response> =>
     settings.client.api.send(new Call("GET", `/v1/jobs/${id}/${route}`));
   const [summary, steps] = await Promise.all([read<WorkflowSummary>("steps/summary"), read<History>("history")]).catch(

@@ -19,12 +19,14 @@ from ..worker.workflow.state import RunState
 T = TypeVar("T")
 
 STATES = "waiting,scheduled,retrying,running,on_hold"
+NO_FUNCTION = "no function serves it; restore the function, or leave other workers' jobs out with `queue` or `filter`"
 
 
 def check_replays(client: Client, **select: object) -> int:
-    """Replays the unfinished workflows of the client's functions, and returns their number. Runs no step and sends no write.
+    """Replays the unfinished workflows with the client's functions, and returns their number. Runs no step and sends no write.
 
-    Raises `AssertionError` with each job that the code could not continue or undo. `select` has the filters of `Client.jobs`.
+    Raises `AssertionError` with each job that the code could not continue or undo, or has no function for. `select` has the
+    filters of `Client.jobs`.
     """
     functions = client.functions
     functions.application.discover()
@@ -32,10 +34,13 @@ def check_replays(client: Client, **select: object) -> int:
     count = 0
 
     with Client(**client.settings) as reader, functions.lifespan.running(lambda: None):
-        for grant in _grants(client, reader, {"state": STATES, "filter": "step_count > 0", **select}):
+        for grant in _grants(reader, {"state": STATES, "filter": "step_count > 0", **select}):
             task = _DryTask(grant, client)
-            with client._using_inline_mode(_ReadOnly(reader)), task:  # noqa: SLF001
-                invoke_handler(functions.run_in_thread, task)
+            if functions.find(task.kind, grant["op"].get("args")) is None:
+                task.problems.append(NO_FUNCTION)
+            else:
+                with client._using_inline_mode(_ReadOnly(reader)), task:  # noqa: SLF001
+                    invoke_handler(functions.run_in_thread, task)
             count += 1
             problems += [f"job {task.id} ({task.title}): {problem}" for problem in task.problems]
 
@@ -44,7 +49,7 @@ def check_replays(client: Client, **select: object) -> int:
     return count
 
 
-def _grants(client: Client, reader: Client, select: Fields) -> Iterator[Fields]:
+def _grants(reader: Client, select: Fields) -> Iterator[Fields]:
     """Yields the grant of an undo run for each workflow, because such a run starts no step."""
     for listed in reader.jobs(**select, fields="id,step_count"):
         if not listed.fields.get("step_count"):
@@ -53,8 +58,6 @@ def _grants(client: Client, reader: Client, select: Fields) -> Iterator[Fields]:
             job = reader.job(listed.id).fields
             index = next((index for index, op in enumerate(job["ops"]) if op["status"] != "success"), -1)
             op: Fields = {**job["ops"][index], "timeout_ms": None}
-            if client.functions.find(op["kind"], op.get("args")) is None:
-                continue
 
             pages: list[Fields] = []
             while not pages or pages[-1]["next"] is not None:
