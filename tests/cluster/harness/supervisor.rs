@@ -143,7 +143,7 @@ pub async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
 pub fn escaping_commands(token: &str) -> Vec<(&'static str, String, usize)> {
     vec![
         ("background", format!("sleep {token} &"), 1),
-        ("pipeline", format!("sleep {token} | sleep {token} &"), 2),
+        ("pipeline", format!("sleep {token} | grep {token} &"), 2),
         ("session", format!("setsid sleep {token} &"), 1),
         ("daemon", format!("(setsid sh -c 'sleep {token} & sleep {token}' &)"), 3),
         ("no environment", format!("env -i /usr/bin/setsid sleep {token} &"), 1),

@@ -19,6 +19,7 @@ use super::{
         runner::{shutdown_detection::SignalEvidence, task_state::LiveTail},
     },
     child::ChildSettings,
+    leftovers::Leftovers,
     output_socket::OutputSocket,
     poller::{OutputPipe, Poller},
     reap::ResourceUsage,
@@ -67,6 +68,7 @@ pub struct RunningCommand {
     started_at: Instant,
     are_pipes_watched: bool,
     main_exit: Option<MainExit>,
+    pub leftovers: Leftovers,
     pub start_status: StartStatus,
     /// When the child was killed, if it had not yet become the command.
     start_killed_at: Option<Boottime>,
@@ -150,6 +152,7 @@ impl RunningCommand {
             started_at: Instant::now(),
             are_pipes_watched: false,
             main_exit: None,
+            leftovers: Leftovers::default(),
             start_status: child.status,
             start_killed_at: None,
             is_killed_for_memory: false,
@@ -168,9 +171,9 @@ impl RunningCommand {
     }
 
     /// Terminates the process tree. A later call can move KILL to an earlier time. The first reason wins, and no reason
-    /// is recorded if the command has already exited.
+    /// is recorded if the command has already done its work.
     pub fn stop(&mut self, reason: Option<FailureReason>, kill_at: Boottime) {
-        let reason = reason.filter(|_| self.main_exit.is_none());
+        let reason = reason.filter(|_| self.is_working());
         let stop = self.stop.get_or_insert(Termination { reason, kill_at, is_signaled: false });
         stop.kill_at = stop.kill_at.min(kill_at);
         stop.reason = stop.reason.or(reason);
@@ -191,9 +194,7 @@ impl RunningCommand {
 
     /// Whether [`Self::check_deadlines`] is about to stop a command that is not known to have exited.
     pub fn is_overdue(&self, now: Boottime, node_deadline: NodeDeadline) -> bool {
-        self.stop.is_none()
-            && self.main_exit.is_none()
-            && now >= self.times_out_at.min(node_deadline.expires_at(self.until))
+        self.stop.is_none() && self.is_working() && now >= self.times_out_at.min(node_deadline.expires_at(self.until))
     }
 
     /// Kills the command to free memory for other commands.
@@ -221,7 +222,7 @@ impl RunningCommand {
             self.stop(Some(FailureReason::Interrupted), permit_expires_at.after_ms(node_deadline.loss_grace_ms));
         }
 
-        if now >= self.times_out_at && self.main_exit.is_none() {
+        if now >= self.times_out_at && self.is_working() {
             self.times_out_at = Boottime::NEVER;
             self.stop(Some(FailureReason::Time), now.after_ms(self.grace_ms));
         }
@@ -283,6 +284,23 @@ impl RunningCommand {
     pub fn record_main_exit(&mut self, end: ExitKind) {
         self.signal_evidence.ended_at = Some(Boottime::now());
         self.main_exit = Some(MainExit { end, wall_time: self.started_at.elapsed() });
+    }
+
+    /// Records that an orphan has exited, and the signal that killed it, if any. A filter that was killed from outside,
+    /// for example by a shutdown, has left the work incomplete, so the command cannot succeed.
+    pub fn record_orphan_exit(&mut self, pid: i32, signal: Option<i32>) {
+        let Some(exit) = self.main_exit.as_mut().filter(|_| self.leftovers.is_filter(pid)) else { return };
+        exit.wall_time = self.started_at.elapsed();
+
+        let has_succeeded = exit.end == ExitKind::Exited(0) && self.stop.is_none();
+        if let Some(signal @ (libc::SIGTERM | libc::SIGKILL)) = signal.filter(|_| has_succeeded) {
+            self.record_main_exit(ExitKind::Signaled(signal));
+        }
+    }
+
+    /// Whether the main process or a filter is still running.
+    fn is_working(&self) -> bool {
+        self.main_exit.is_none() || self.leftovers.is_working()
     }
 
     pub fn has_main_exited(&self) -> bool {

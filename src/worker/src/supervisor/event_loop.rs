@@ -278,7 +278,7 @@ impl EventLoop {
         }
     }
 
-    fn send_lines(&mut self, lease: u64, DirectiveLines { mut lines, mut dropped }: DirectiveLines) {
+    pub fn send_lines(&mut self, lease: u64, DirectiveLines { mut lines, mut dropped }: DirectiveLines) {
         // A node that has stopped reading must not make this process grow.
         if self.node.is_full() {
             dropped += lines.len() as u64;

@@ -13,6 +13,8 @@
 //!                └──────────► TERM ──grace──► KILL, again and again ───┘
 //! ```
 //!
+//! A job whose leftovers include a filter still counts as running (`leftovers.rs`).
+//!
 //! **The loop never touches a job's paths and never waits for `execve`,** because either can block indefinitely. The
 //! loop only creates a child, which does the rest and is the job's main process from the start.
 //!
@@ -30,6 +32,7 @@ mod direct;
 mod env_file;
 mod event_loop;
 pub(crate) mod exit_proof;
+mod leftovers;
 mod monitor;
 mod output_socket;
 mod paths;

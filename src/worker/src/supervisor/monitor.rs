@@ -62,6 +62,9 @@ impl EventLoop {
         if self.strays.values().any(|kill_at| now >= *kill_at) {
             self.adopt_orphans();
             self.finish_jobs_without_children();
+        } else if now >= self.next_scan_at() {
+            // No event reports that a leftover process has finished starting.
+            self.finish_jobs_without_children();
         }
 
         let is_signal_due = self.jobs.values().any(|job| {
@@ -200,13 +203,22 @@ impl EventLoop {
 
     fn signal(&mut self, trees: &ProcessTrees, now: Boottime) {
         for (lease, job) in &mut self.jobs {
-            let Some(stop) = &mut job.stop else { continue };
             let tree = trees.get(lease).map(Vec::as_slice).unwrap_or_default();
+            let Some(stop) = &mut job.stop else {
+                if job.leftovers.is_working() {
+                    // The filters share the process group, so each process is signaled separately.
+                    let due = job.leftovers.take_due_signals(tree, now, job.grace_ms);
+                    terminate_tree(&due.terminate);
+                    due.kill.iter().for_each(|process| send(process.pid, Signal::SIGKILL));
+                }
+                continue;
+            };
             if now >= stop.kill_at {
                 kill_tree(tree, job.pid);
                 self.next_kill_at = now.after_ms(KILL_RETRY_MS);
             } else if !stop.is_signaled {
-                terminate_tree(tree);
+                let unsignaled = tree.iter().filter(|process| !job.leftovers.has_terminated(process.pid));
+                terminate_tree(&unsignaled.cloned().collect::<Vec<_>>());
             }
             stop.is_signaled = true;
         }

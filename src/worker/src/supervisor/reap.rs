@@ -28,8 +28,12 @@ use super::{
     super::{
         protocol::{ExitKind, failure_reason::FailureReason},
         runner::shutdown_detection::handles_term,
-        sys::process_tree::{lease_in_environment, own_children, process, user},
+        sys::{
+            process_tree::{lease_in_environment, own_children, process, user},
+            procfs,
+        },
     },
+    command::DirectiveLines,
     event_loop::EventLoop,
     monitor::oom_kills,
 };
@@ -104,10 +108,12 @@ impl EventLoop {
     fn reap_orphan(&mut self, pid: i32) {
         self.strays.remove(&pid);
         let lease = self.orphans.remove(&pid).or_else(|| self.owning_lease(pid));
-        let (_, usage) = wait4(pid);
+        let (status, usage) = wait4(pid);
+        let signal = status.and_then(|status| libc::WIFSIGNALED(status).then_some(libc::WTERMSIG(status)));
 
         if let Some(job) = lease.and_then(|lease| self.jobs.get_mut(&lease)) {
             job.add_usage(&usage);
+            job.record_orphan_exit(pid, signal);
             if job.stop.is_some() {
                 // The supervisor has inherited this process's children, and must kill them next.
                 self.next_kill_at = Boottime::now();
@@ -151,15 +157,25 @@ impl EventLoop {
         }
 
         for lease in exited_leases {
-            if !self.orphans.values().any(|owner| *owner == lease) {
+            let orphans: Vec<i32> =
+                self.orphans.iter().filter(|(_, owner)| **owner == lease).map(|(pid, _)| *pid).collect();
+            if orphans.is_empty() {
                 self.finish(lease);
-            } else if let Some(job) = self.jobs.get_mut(&lease)
-                && job.stop.is_none()
-            {
-                // The command left processes behind. Stopping them without a reason preserves its outcome.
-                job.stop(None, Boottime::now().after_ms(job.grace_ms));
+            } else {
+                self.sort_leftovers(lease, &orphans);
             }
         }
+    }
+
+    /// Stops the processes that a command left behind once none of them is a filter.
+    fn sort_leftovers(&mut self, lease: u64, orphans: &[i32]) {
+        let Some(job) = self.jobs.get_mut(&lease).filter(|job| job.stop.is_none()) else { return };
+        let lines = job.leftovers.sort(orphans).into_iter().map(waiting_directive).collect();
+        if !job.leftovers.is_working() {
+            // Stopping them without a reason preserves the command's outcome.
+            job.stop(None, Boottime::now().after_ms(job.grace_ms));
+        }
+        self.send_lines(lease, DirectiveLines { lines, dropped: 0 });
     }
 
     /// Attributes new children to jobs. A child that matches no rule is killed, because its job must not be reported as
@@ -196,6 +212,12 @@ impl EventLoop {
             std::thread::sleep(STRAY_WAIT);
         }
     }
+}
+
+/// Returns the directive that explains in the job's log why the job is still running.
+fn waiting_directive(filter: i32) -> String {
+    let name = procfs::read(format!("/proc/{filter}/comm")).unwrap_or_default();
+    format!("log the command has exited; waiting for {} (process {filter}), which reads from a pipe", name.trim_end())
 }
 
 /// Returns the lease of the user's job, if the user has exactly one job.

@@ -151,6 +151,20 @@ pub fn user(pid: i32) -> Option<u32> {
     status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_ascii_whitespace().next()?.parse().ok()
 }
 
+/// Whether the process is ready to run but has not yet used a clock tick of CPU time. Such a process may still be
+/// between `fork` and its redirections.
+pub fn is_starting(pid: i32) -> bool {
+    let stat = procfs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
+    let fields: Vec<&str> = stat.rsplit_once(") ").map_or("", |(_, after_name)| after_name).split(' ').collect();
+    // The state, and the time in user mode and in the kernel.
+    matches!((fields.first(), fields.get(11), fields.get(12)), (Some(&("R" | "D")), Some(&"0"), Some(&"0")))
+}
+
+/// Whether the process's standard input is an unnamed pipe. This reads only the link, and never the file behind it.
+pub fn reads_from_pipe(pid: i32) -> bool {
+    fs::read_link(format!("/proc/{pid}/fd/0")).is_ok_and(|target| target.to_string_lossy().starts_with("pipe:"))
+}
+
 /// The lease under which this supervisor started the process. Read from the environment, so `None` if the process has
 /// cleared it.
 pub fn lease_in_environment(pid: i32, marker: &str) -> Option<u64> {

@@ -34,6 +34,35 @@ async fn report_waits_for_entire_process_tree() {
     worker.end().await;
 }
 
+#[tokio::test]
+async fn filter_that_outlives_its_shell_writes_all_output() {
+    let worker = StandaloneWorker::new();
+    // The shell often exits before the filter has redirected its input.
+    for _ in 0..10 {
+        let report = worker.run(json!({"argv": ["bash", "-c", "echo short > >(cat)"]})).await;
+        assert_succeeded(&report);
+        assert_eq!(report.stdout.text, "short\n");
+    }
+
+    // The background process holds the pipe open until it is killed, so `sort` cannot finish before the shell.
+    let line = "trap '' TERM; exec > >(env --default-signal=TERM sort); sleep 1000 & echo b; echo a";
+    let report = worker.run(json!({"argv": ["bash", "-c", line]})).await;
+    assert_succeeded(&report);
+    assert_eq!(report.stdout.text, "a\nb\n");
+    worker.end().await;
+}
+
+#[tokio::test]
+async fn filter_that_is_stopped_fails_its_command() {
+    let worker = StandaloneWorker::new();
+    let token = unique_marker();
+    let line = format!("echo lost > >(sleep {token})");
+    let report = worker.run(json!({"argv": ["bash", "-c", line], "timeout_s": 1})).await;
+    assert_failed(&report, FailureReason::Time);
+    assert_no_process_with(&token, "");
+    worker.end().await;
+}
+
 /// Daemons change their session and executable while they are orphans. The supervisor must not kill them as strays
 /// during that transition.
 #[tokio::test]
