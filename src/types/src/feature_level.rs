@@ -351,6 +351,8 @@ rules! {
         replacements_restart_output,
         /// A schedule's run stays due during a drain, instead of being rejected and skipped.
         drains_postpone_runs,
+        /// A drain accepts the submissions of running jobs.
+        drains_let_jobs_finish,
         /// A schedule records the occurrences that submit no job. Its backfills take turns, as do all of its jobs if they
         /// must not overlap.
         schedules_account_for_slots,

@@ -11,7 +11,7 @@ use raftq_types::{
     applied::{ApplyResult, CommandResponse, NextDeadline, SubmitOutcome},
     command::{Claim, ClaimTarget, Command, CommandRequest, IdempotencyKey, LeaseAction, QueueEntry},
     ids::{ClusterMs, JobId, LeaseId, WallMs},
-    job::{Job, LeaderTerm, Lease, NotBefore, OpStatus, StartTime, Status},
+    job::{Job, LeaderTerm, Lease, NotBefore, OpStatus, Origin, StartTime, Status},
     refusal::Refusal,
     settings::Pool,
 };
@@ -137,10 +137,12 @@ impl Guarantees {
     fn request(&mut self, entry: &QueueEntry, command: &Command, answer: &CommandResponse) -> Verdict {
         match (command, answer) {
             (
-                Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. },
+                Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. },
                 CommandResponse::Submitted(all),
             ) => {
-                self.p5_drained_means_closed()?;
+                if !jobs.iter().flatten().any(|spec| matches!(spec.origin, Some(Origin::RunningJob(_)))) {
+                    self.p5_drained_means_closed()?;
+                }
                 for replaced in all.iter().flatten().filter(|job| job.outcome == SubmitOutcome::Replaced) {
                     self.start_times.remove(&replaced.id);
                 }

@@ -26,7 +26,7 @@ pub fn start(
     sender: Option<JobId>,
     only_for_run: bool,
 ) -> CommandResponse {
-    if let Some(refusal) = limits::check_name("name", group).err().or_else(|| context.state.drain.refusal()) {
+    if let Some(refusal) = limits::check_name("name", group).err().or_else(|| context.drain_refusal(sender)) {
         return CommandResponse::Refused(refusal);
     }
     context.batches().start(group, sender, only_for_run);

@@ -8,6 +8,7 @@ use raftq_types::{
     access::{AuthMode, TokenId},
     ids::JobId,
     job::{Job, Spec},
+    refusal::Refusal,
 };
 
 use crate::context::{ApplyContext, observe, permissions::RequestPermissions};
@@ -72,6 +73,13 @@ impl ApplyContext<'_> {
         let holder = self.state.access.holders.get(&id);
         let is_holder = holder.zip(self.token_user()).is_some_and(|(holder, user)| **holder == **user);
         self.live_job(id).is_some_and(|job| job.lease().is_some() && (is_holder || self.can_change_job(job)))
+    }
+
+    /// Returns the error with which a drain rejects a submission. A running job can still submit, or it could not finish.
+    pub fn drain_refusal(&self, sender: Option<JobId>) -> Option<Refusal> {
+        let refusal = self.state.drain.refusal()?;
+        let is_exempt = self.state.rules().drains_let_jobs_finish && sender.is_some_and(|id| self.can_submit_for(id));
+        (!is_exempt).then_some(refusal)
     }
 
     pub(super) fn can_change_job(&self, job: &Job) -> bool {

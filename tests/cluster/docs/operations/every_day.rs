@@ -49,7 +49,7 @@ fn full_shutdown_and_restart_lose_no_job() {
     traffic.wait_for_progress();
 
     site.run(1, &pause);
-    assert!(!is_drained(), "the last jobs cannot submit others");
+    assert!(!is_drained(), "a pause accepts new jobs");
     site.run(1, &drain);
     traffic.wait_for_rejection("drained");
     site.run(1, &backup);
@@ -61,7 +61,7 @@ fn full_shutdown_and_restart_lose_no_job() {
     site.start_worker();
     site.cluster.settle();
     site.run(1, &open);
-    assert!(!is_drained(), "the first jobs cannot submit others");
+    assert!(!is_drained(), "the drain has ended");
     site.run(1, &resume);
     traffic.wait_for_progress();
     site.start(3);

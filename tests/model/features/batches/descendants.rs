@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use raftq_core::query::waiters::Waiters;
 use raftq_types::{
+    applied::CommandResponse,
     command::{CancelHow, Claim, Command, LeaseAction},
     ids::JobId,
     job::{JobRef, Origin, Spec, StartTime, Status},
+    refusal::Refusal,
     workflow::{NewStep, NewSteps, StepAction},
 };
 
@@ -67,6 +69,24 @@ fn submit_from_running_member_adds_only_members_to_callback() {
 
     replica.run_to_success(added);
     assert_eq!(replica.status(on_success), Status::Queued);
+}
+
+#[test]
+fn submit_during_drain_succeeds_only_while_sender_runs() {
+    let (mut replica, parent, _) = running_member();
+    let child = Spec { origin: Some(Origin::RunningJob(parent)), ..spec() };
+    let start_batch = || Command::StartBatch { group: "other".into(), sender: Some(parent), only_for_run: false };
+    replica.accept(Command::Drain { drained: true, reason: None });
+
+    let accepted = replica.submit(child.clone());
+    assert_eq!(replica.status(accepted), Status::Queued);
+    replica.accept(start_batch());
+
+    replica.call(parent, success(None));
+    for command in [Command::Submit { jobs: vec![Ok(Arc::new(child))], atomic: false }, start_batch()] {
+        let response = replica.run(command);
+        assert!(matches!(response, CommandResponse::Refused(Refusal::Drained { .. })), "{response:?}");
+    }
 }
 
 #[test]

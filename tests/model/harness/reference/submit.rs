@@ -1,12 +1,14 @@
-//! Submission. A drained queue rejects the entire call. Otherwise, each job is checked for its fields, its unique key
-//! and the limit on live jobs.
+//! Submission. A drained queue rejects the entire call, except from a running job. Otherwise, each job is checked for its
+//! fields, its unique key and the limit on live jobs.
 
 use std::sync::Arc;
 
 use raftq_types::{
     applied::{CommandResponse, SubmitOutcome, Submitted},
     ids::{JobId, Priority, WallMs},
-    job::{Depends, JobCounts, JobRef, Needs, NotBefore, OnConflict, OpResult, OpSpec, Spec, StartTime, Status},
+    job::{
+        Depends, JobCounts, JobRef, Needs, NotBefore, OnConflict, OpResult, OpSpec, Origin, Spec, StartTime, Status,
+    },
     refusal::Refusal,
 };
 
@@ -36,7 +38,11 @@ impl Model {
         jobs: &[Member],
         submit: impl FnOnce(&mut Self) -> Vec<Verdict>,
     ) -> CommandResponse {
-        match self.drained() {
+        let is_from_running_job = match jobs.iter().flatten().next().and_then(|spec| spec.origin) {
+            Some(Origin::RunningJob(sender)) => self.jobs.get(&sender).is_some_and(|job| job.leased_op().is_some()),
+            _ => false,
+        };
+        match self.drained().filter(|_| !is_from_running_job) {
             Some(drained) => CommandResponse::Refused(drained),
             None => match reject_if_invalid(too_many_jobs(jobs.len())) {
                 Ok(()) if self.lacks_environment(jobs) => CommandResponse::Refused(Refusal::EnvironmentGone),

@@ -32,7 +32,7 @@ use raftq_types::{
     applied::{CommandResponse, Submitted},
     command::BatchItem,
     ids::JobId,
-    job::{OnConflict, Spec},
+    job::{OnConflict, Origin, Spec},
     limits,
     refusal::Refusal,
 };
@@ -192,7 +192,10 @@ pub fn find_rejections(context: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(u
 }
 
 fn check_request(context: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal> {
-    if let Some(refusal) = context.state.drain.refusal() {
+    // All jobs of a request have the same sender.
+    let origin = jobs.iter().flatten().next().and_then(|spec| spec.origin);
+    let sender = if let Some(Origin::RunningJob(sender)) = origin { Some(sender) } else { None };
+    if let Some(refusal) = context.drain_refusal(sender) {
         return Err(refusal);
     }
     limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX)?;
