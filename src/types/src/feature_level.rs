@@ -362,7 +362,8 @@ rules! {
         /// outlasts its jobs. Jobs tighten the values that no operator has set, and replace them in an idle group.
         jobs_keep_their_limits,
         /// A job stores the token that submitted it, and a lease the key that signs its command's credential. The
-        /// jobs that come with a finish have the permissions of that credential.
+        /// jobs that come with a finish have the permissions of that credential, and that token also limits a
+        /// workflow's children and a failure notification.
         commands_have_credentials,
         /// A keyed job records its key and its submitting directory, and a row without a key no longer records its tables.
         keys_have_directories,

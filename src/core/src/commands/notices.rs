@@ -60,8 +60,9 @@ fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> bool {
     }
     // A job's failure command is authorized as the job's submitter. The cluster-wide command has no submitter.
     let submitter = job.submitted_by.clone().filter(|_| context.state.rules().failure_hooks_run_as_submitter);
+    let token = job.token.clone();
     let submit =
         |context: &mut ApplyContext| submit::submit_batch(context, &[Ok(job)], submit::Atomicity::PerJob).remove(0);
-    let result = context.with_permissions_of(submitter.as_deref(), submit);
+    let result = context.with_permissions_of(submitter.as_deref(), token.as_ref(), submit);
     !result.is_err_and(|refusal| matches!(refusal.error_code(), ErrorCode::QueueFull | ErrorCode::Busy))
 }

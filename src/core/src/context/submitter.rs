@@ -18,32 +18,47 @@ impl ApplyContext<'_> {
     /// the submitter and the token.
     pub fn with_credential_of<T>(&mut self, spec: &Spec, work: impl FnOnce(&mut Self) -> T) -> T {
         let user = spec.submitted_by.as_deref();
-        if !self.state.rules().commands_have_credentials {
-            return self.with_permissions_of(user, work);
+        if !self.state.rules().commands_have_credentials || self.state.access.mode == AuthMode::Off {
+            return self.with_permissions_of(user, spec.token.as_ref(), work);
         }
 
         let access = &self.state.access;
-        if access.mode == AuthMode::Off {
-            let tenant = spec.token.as_ref().and_then(|id| access.tokens.get(id)?.tenant.clone());
-            let request_tenant = std::mem::replace(&mut self.unchecked_token_tenant, tenant);
-            let result = work(self);
-            self.unchecked_token_tenant = request_tenant;
-            return result;
-        }
-
         let token = spec.token.clone().or_else(|| Some(access.combined_token(user?)?.0));
         let rights = access.child_permissions(spec, self.wall()).map(RequestPermissions::for_job);
         self.with_rights(token, rights, work)
     }
 
-    /// Runs `work` with the permissions of `user` instead of the request's permissions.
-    pub fn with_permissions_of<T>(&mut self, user: Option<&str>, work: impl FnOnce(&mut Self) -> T) -> T {
-        if !self.state.rules().children_belong_to_submitter || self.state.access.mode == AuthMode::Off {
+    /// Runs `work` with the permissions of a job's submitter instead of the request's permissions. Since feature level
+    /// 16, the job's submitting token limits them.
+    pub fn with_permissions_of<T>(
+        &mut self,
+        user: Option<&str>,
+        token: Option<&TokenId>,
+        work: impl FnOnce(&mut Self) -> T,
+    ) -> T {
+        let uses_token = self.state.rules().commands_have_credentials;
+        let access = &self.state.access;
+        if uses_token && access.mode == AuthMode::Off {
+            let tenant = token.and_then(|id| access.tokens.get(id)?.tenant.clone());
+            let request_tenant = std::mem::replace(&mut self.unchecked_token_tenant, tenant);
+            let result = work(self);
+            self.unchecked_token_tenant = request_tenant;
+            return result;
+        }
+        if !self.state.rules().children_belong_to_submitter || access.mode == AuthMode::Off {
             return work(self);
         }
 
-        let (token, rights) = user.and_then(|user| self.state.access.combined_token(user)).unzip();
+        let token = token.filter(|_| uses_token);
+        let (token, rights) = user.and_then(|user| access.submitter_token(user, token)).unzip();
         self.with_rights(token, rights.map(RequestPermissions::for_submitter), work)
+    }
+
+    /// Like [`Self::with_permissions_of`], for the submitter of job `id`.
+    pub fn with_submitter_of<T>(&mut self, id: JobId, work: impl FnOnce(&mut Self) -> T) -> T {
+        let (user, token) =
+            self.spec(id).map(|spec| (spec.submitted_by.clone(), spec.token.clone())).unwrap_or_default();
+        self.with_permissions_of(user.as_deref(), token.as_ref(), work)
     }
 
     /// Observe mode reports a denial under `token`.

@@ -187,8 +187,7 @@ impl ApplyContext<'_> {
         if can_wait && Waiters::of(self.state, parent).jobs.contains(&id) {
             return false;
         }
-        let submitter = self.spec(parent).and_then(|spec| spec.submitted_by.clone());
-        self.with_permissions_of(submitter.as_deref(), |context| context.view().is_visible(id))
+        self.with_submitter_of(parent, |context| context.view().is_visible(id))
     }
 
     /// Only a newer job is recorded, so that a chain of successors has no cycle.

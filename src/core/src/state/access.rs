@@ -1,6 +1,9 @@
 //! The tokens, the authentication mode, and the users that hold leases.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raftq_types::{
     access::{AuthMode, Role, Roles, Token, TokenId, TokenPurpose},
@@ -52,10 +55,24 @@ impl AccessState {
         self.mode == AuthMode::Require && self.same_user == Some(false)
     }
 
-    /// Returns whether the user's tokens permit submissions to this queue. The leader checks this for failure hooks.
-    pub fn can_submit(&self, user: Option<&str>, queue: &str) -> bool {
-        let combined = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.combined_token(user));
-        combined.is_none_or(|(_, token)| token.reaches(queue))
+    /// Returns whether a job of this user and token can submit to the queue. The leader checks this for failure hooks.
+    pub fn can_submit(&self, user: Option<&str>, token: Option<&TokenId>, queue: &str) -> bool {
+        let user = user.filter(|_| self.mode == AuthMode::Require);
+        user.and_then(|user| self.submitter_token(user, token)).is_none_or(|(_, token)| token.reaches(queue))
+    }
+
+    /// Returns the permissions that a job's submitting token shares with the user's unrevoked tokens. The submitting
+    /// token need not be valid, because a workflow must outlast a rotation of its user's tokens.
+    pub fn submitter_token(&self, user: &str, id: Option<&TokenId>) -> Option<(TokenId, Token)> {
+        let (first_id, combined) = self.combined_token(user)?;
+        let Some(id) = id.filter(|id| self.can_act_as(id, Some(user))) else { return Some((first_id, combined)) };
+
+        let own = &self.tokens[id];
+        let is_shared = |role: &Role| own.roles.allows(*role) && combined.roles.allows(*role);
+        let roles = Roles::from_roles(Role::ALL.into_iter().filter(is_shared));
+        let queues = shared_scope(own, &combined);
+        let tenant = own.tenant.clone().or_else(|| combined.tenant.clone());
+        Some((id.clone(), Token { roles, queues, tenant, ..combined }))
     }
 
     /// Returns whether the token belongs to the user or to a gateway.
@@ -106,4 +123,18 @@ fn combined_scope(tokens: &[&Arc<Token>]) -> Vec<Arc<str>> {
         return Vec::new();
     }
     tokens.iter().flat_map(|token| token.queues.iter().cloned()).collect()
+}
+
+/// Returns the intersection of the tokens' queues. An empty list means all queues.
+fn shared_scope(first: &Token, second: &Token) -> Vec<Arc<str>> {
+    if first.queues.is_empty() {
+        return second.queues.clone();
+    }
+
+    // Two patterns overlap only if one contains the other.
+    let of_first = first.queues.iter().filter(|pattern| second.reaches(pattern));
+    let of_second = second.queues.iter().filter(|pattern| first.reaches(pattern));
+    let shared: BTreeSet<Arc<str>> = of_first.chain(of_second).cloned().collect();
+    // No queue has the empty name.
+    if shared.is_empty() { vec!["".into()] } else { shared.into_iter().collect() }
 }

@@ -73,8 +73,7 @@ pub fn submit(
 
     submit::children::check_forced_user(context, parent, &jobs)?;
     let jobs = submit::children::with_inherited_defaults(context, parent, &jobs);
-    let submitter = context.spec(parent).and_then(|spec| spec.submitted_by.clone());
-    let children = context.with_permissions_of(submitter.as_deref(), |context| {
+    let children = context.with_submitter_of(parent, |context| {
         let children = submit_all(context, parent, &jobs)?;
 
         // A retry cannot be undone, so it waits until the batch is accepted.

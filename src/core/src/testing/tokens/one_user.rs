@@ -5,6 +5,7 @@ use raftq_types::{
     command::{Notification, TokenEdit},
     job::{FailureRule, RunPolicy},
     limits::ATTEMPTS_KEPT,
+    workflow::{NewStep, NewSteps, StepAction},
 };
 
 use super::*;
@@ -281,5 +282,64 @@ fn child_job_has_the_tenant_of_the_parents_token_in_every_mode() {
 
         let child = replica.state.job(JobId(2)).expect("the child is live");
         assert_eq!(child.shape.tenant.as_deref(), Some("shop"), "{mode:?}");
+    }
+}
+
+/// Claims a workflow and suspends it with a child in this queue. Returns whether the step is accepted.
+fn accepts_step(replica: &mut TestReplica, queue: &str) -> bool {
+    let claim = Claim { start: true, steps: true, ..Claim::of("w", ClaimTarget::Queues(vec!["build".into()])) };
+    let CommandResponse::Claimed(claimed) = by(replica, "wwwwwwww", Command::Claim(claim)) else {
+        panic!("it is a claim")
+    };
+    let grant = claimed[0].as_ref().expect("nobody holds it");
+
+    let step = NewStep { name: "all".into(), action: StepAction::Children { count: 1 } };
+    let action = LeaseAction::Suspend(NewSteps { steps: vec![step], jobs: vec![Ok(spec(queue).into())] });
+    let suspend =
+        Command::Leases { items: vec![LeaseItem { job: grant.job, lease: grant.lease, action }], claim: None };
+    let CommandResponse::Leases { results, .. } = by(replica, "wwwwwwww", suspend) else {
+        panic!("it is a lease call")
+    };
+    results[0].is_ok()
+}
+
+#[test]
+fn workflow_children_keep_the_scope_of_the_submitting_token_after_a_rotation() {
+    let mut replica = replica();
+    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
+    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &["prod", "test-1"]);
+    for _ in 0..6 {
+        submit_parent(&mut replica);
+    }
+
+    assert!(accepts_step(&mut replica, "test-2"));
+    assert!(!accepts_step(&mut replica, "prod"), "only her other token has this queue");
+
+    revoke(&mut replica, "aaaaaaaa");
+    assert!(accepts_step(&mut replica, "test-1"), "both tokens have this queue");
+    assert!(!accepts_step(&mut replica, "test-2"), "only the revoked token has this queue");
+    assert!(!accepts_step(&mut replica, "prod"), "a revocation adds no queue");
+
+    revoke(&mut replica, "bbbbbbbb");
+    assert!(!accepts_step(&mut replica, "test-1"), "none of her tokens is valid");
+}
+
+#[test]
+fn failure_hook_is_limited_to_the_submitting_token() {
+    let mut replica = replica();
+    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
+    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
+
+    for (id, is_run) in [("aaaaaaaa", false), ("bbbbbbbb", true)] {
+        let policy = RunPolicy { on_failure: FailureRule::KeepAndRun("x".into()), ..RunPolicy::for_ops(1) };
+        let failed = submitted(by_ann(&mut replica, id, None, submission_of(Spec { policy, ..spec("build") })));
+        fail(&mut replica, failed);
+        let notice = *replica.state.notices().keys().next().expect("it is to be told");
+        let job = Spec { submitted_by: Some("ann".into()), token: Some(id.into()), ..spec("default") };
+        assert_eq!(replica.state.access().can_submit(Some("ann"), job.token.as_ref(), "default"), is_run, "{id}");
+
+        apply_command(&mut replica, Command::Tell(vec![Notification { notice, job: Some(job.into()) }]));
+        assert_eq!(replica.state.counters().last_job > failed, is_run, "{id}");
     }
 }

@@ -89,7 +89,8 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     let queue = report.queue.clone().unwrap_or_else(|| QUEUE_DEFAULT.into());
     // A user who cannot submit to this queue must not be able to run a command there through a failing job.
     let own_command = report.rule.command().filter(|command| {
-        command.trim().is_empty() || state.access().can_submit(report.submitted_by.as_deref(), &queue)
+        command.trim().is_empty()
+            || state.access().can_submit(report.submitted_by.as_deref(), report.token.as_ref(), &queue)
     });
     let command = own_command.or(state.failure_command()).filter(|command| !command.trim().is_empty())?;
 

@@ -29,7 +29,7 @@ use crate::{
         groups::GroupReader,
         jobs::{
             page::PAGE_ENTRIES_MAX,
-            read::{WithRows, query_state, read_submitter},
+            read::{WithRows, query_state, stored_spec},
             results::ResultReader,
         },
         read_scope::ReadScope,
@@ -107,10 +107,13 @@ pub async fn inputs(
 
 /// Returns what the job's submitter can see, so that a job cannot reveal more to its submitter.
 fn submitter_scope(view: &StateView, rows: &dyn RowReader, id: JobId) -> Option<ReadScope> {
-    let user = read_submitter(rows, id)?;
+    let spec = stored_spec(rows, id)?;
+    let user = spec.submitted_by.as_deref()?;
     let token = query_state(view, |state| {
         let access = state.access();
-        access.combined_token(&user).filter(|_| !matches!(access.mode, AuthMode::Off | AuthMode::Observe))
+        access
+            .submitter_token(user, spec.token.as_ref())
+            .filter(|_| !matches!(access.mode, AuthMode::Off | AuthMode::Observe))
     });
     ReadScope::for_token(&Arc::new(token.value?.1), &user.into(), true)
 }
