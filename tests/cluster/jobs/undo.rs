@@ -202,6 +202,34 @@ fn retry_by_selection_skips_child_with_pending_undo_after_its_parent_has_refunde
 }
 
 #[test]
+fn retry_child_after_its_parent_has_refunded_is_rejected() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "q");
+    let children = |name: &str| json!({"steps": [{"name": name, "type": "children", "jobs": [session.task(1)]}]});
+    let order = start_order(&session, json!({}));
+    record(&session, &order, children("ship"));
+    let shipment = claim_with_undos(&session);
+    record(&session, &shipment, children("label"));
+    fail(&session, &claim_with_undos(&session), false);
+    fail(&session, &shipment, true);
+    record(&session, &order, children("gift"));
+    fail(&session, &order, true);
+    session.wait_status(4, "canceled");
+
+    let assert_rejected = || {
+        for command in ["raftq retry 2", "raftq retry 3", "raftq retry 4", "raftq retry 2 --from label"] {
+            let refused = bash(&cluster, command);
+            assert!(refused.stderr.contains("a part of workflow 1"), "{command}: {}", refused.stderr);
+        }
+    };
+    assert_rejected();
+    undo_all(&session, &["charge", "reserve"]);
+    assert_rejected();
+
+    assert_eq!(session.verb(1, "retry", json!({"from_step": "reserve"}))["changed"], true);
+}
+
+#[test]
 fn retry_parent_starts_an_undone_child_over() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

@@ -103,6 +103,7 @@ impl CauseDetails {
             | StateCause::KeyOfEntity { id }
             | StateCause::KeyOfFailedJob { id }
             | StateCause::NotReplaceable { id }
+            | StateCause::ParentUndone { id }
             | StateCause::Replaced { id }
             | StateCause::DependencyFailed { id, .. } => self.id = Some(id.0),
             StateCause::IdempotencyKeyReused { name, .. }

@@ -24,7 +24,7 @@ use crate::{
         lease::touch::current_lease,
         run_job_unit,
         submit::{cardinality, depend},
-        workflow::reopen,
+        workflow::{reopen, undo},
     },
     context::{
         ApplyContext,
@@ -122,6 +122,9 @@ pub fn check_restart(view: RequestView, id: JobId) -> Result<(AuthorizedJob, Req
 fn choose_action(view: RequestView, found: FoundJob) -> Result<(AuthorizedJob, RequeueAction), Refusal> {
     let rules = view.state.rules();
     let target = found.authorized();
+    if let Some(id) = undo::undone_ancestor(view, found.job()) {
+        return Err(StateCause::ParentUndone { id }.into());
+    }
 
     let action = match found {
         FoundJob::Live(job) if is_held_back(view, job) => RequeueAction::Requeue(check_requeue(view, job)?),

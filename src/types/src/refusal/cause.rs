@@ -269,6 +269,10 @@ pub enum StateCause {
     KeyOfEntity {
         id: JobId,
     },
+    /// The job is a part of workflow `id`, which has begun to undo its steps. Requires feature level 16.
+    ParentUndone {
+        id: JobId,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.

@@ -322,6 +322,11 @@ fn describe_state(cause: &StateCause) -> String {
             "cannot continue the workflow: step '{name}' was undone; use `raftq retry --from` with that step or an \
              earlier one, or `raftq rerun`"
         ),
+        StateCause::ParentUndone { id } => format!(
+            "cannot retry the job: it is a part of workflow {id}, which has begun or finished its undos, so nothing \
+             would use or undo its work; see `raftq why {id}` to start the workflow over, or use `raftq rerun` to run \
+             this job on its own"
+        ),
         StateCause::NotDiverged => "cannot accept new code: the job has not diverged from its history".to_owned(),
         StateCause::KeyOfEntity { id } => format!(
             "workflow {id} receives signals under this unique key, and the conflict policy would start a second one; \

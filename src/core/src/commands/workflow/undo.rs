@@ -13,13 +13,13 @@ use std::sync::Arc;
 use raftq_types::{
     command::FailureDetails,
     ids::JobId,
-    job::Job,
+    job::{Job, Status},
     workflow::{Compensation, FinalRun, Step, StepAction, StepStatus, StepUndo, UndoCause, undone_name},
 };
 
 use super::{find_step, record::PlannedStep};
 use crate::{
-    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
+    context::{ApplyContext, attempt, authorized_job::AuthorizedJob, view::RequestView, writer::JobRowWriter},
     rows::workflow::{StepId, step_name_key},
 };
 
@@ -131,4 +131,36 @@ pub fn finish(job: &mut Job, writer: &mut JobRowWriter) {
 pub fn has_undone(context: &ApplyContext, child: JobId) -> bool {
     context.state.rules().workflows_keep_history
         && context.find_unchecked(child).is_some_and(|found| found.job().undone_step().is_some())
+}
+
+/// Returns the workflow that has begun its undos without the work of this failed or canceled job. A retry of the job
+/// could ship an order that was refunded.
+pub fn undone_ancestor(view: RequestView, job: &Job) -> Option<JobId> {
+    if !view.state.rules().workflows_keep_history {
+        return None;
+    }
+
+    let mut id = abandoning_parent(view, job)?;
+    loop {
+        let found = view.find_unchecked(id)?;
+        let parent = found.job();
+        if parent.first_undone().is_some() || (parent.is_undoing() && parent.pending_undos() > 0) {
+            return Some(id);
+        }
+        id = abandoning_parent(view, parent)?;
+    }
+}
+
+/// Returns the parent of a canceled job, or the parent that has received the job's failure. It has a lower ID.
+fn abandoning_parent(view: RequestView, job: &Job) -> Option<JobId> {
+    // A retry of this job only continues its own undos.
+    if job.is_winding_down() {
+        return None;
+    }
+    // The parent of a continuation is its predecessor.
+    let parent = match job.status() {
+        Status::Canceled => view.spec(job.first_of_chain())?.parent,
+        _ => job.failure_owner(),
+    };
+    parent.filter(|parent| *parent < job.id)
 }
