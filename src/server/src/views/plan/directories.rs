@@ -17,21 +17,26 @@ use super::{Planner, ROWS_PER_LOCK, is_member};
 use crate::views::jobs::read;
 
 impl Planner<'_> {
-    /// Returns the directory of the first member that has one. Submissions see to it that the others agree.
+    /// Returns the directory of any member that has one. Submissions see to it that the others agree.
     pub(super) fn directory_of_batch(&self) -> Option<Arc<str>> {
-        let batch = self.table.batch.as_ref()?.id;
+        let batch = self.table.batch.as_ref()?;
         let mut after = JobId(0);
         loop {
             let rows = read::query_and_pin(self.view, |_| ()).rows;
             let directory_of = |id: &JobId| {
-                // After an edit, all replaced jobs come first, and their specs are the larger rows.
-                if !read_memberships(&*rows, *id).iter().any(|at| at.batch == batch && is_member(at)) {
+                // Many candidates can be replaced jobs, and their specs are the larger rows.
+                if !read_memberships(&*rows, *id).iter().any(|at| at.batch == batch.id && is_member(at)) {
                     return None;
                 }
                 let spec = read::stored_spec(&*rows, *id).filter(|spec| self.is_own(spec))?;
                 let directory = spec.key.as_ref().filter(|key| key.group == self.group)?.directory.clone()?;
                 self.is_visible(&*rows, &mut read::read_job(self.view, *id, &[]).value?).then_some(directory)
             };
+
+            // After an edit, all replaced jobs precede the members.
+            if let Some(directory) = batch.last_member.as_ref().and_then(directory_of) {
+                return Some(directory);
+            }
 
             let ids = self.table.listed.candidates_after(&*rows, after, ROWS_PER_LOCK);
             if let Some(directory) = ids.iter().find_map(directory_of) {
