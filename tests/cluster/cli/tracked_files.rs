@@ -83,6 +83,20 @@ fn submit_after_editing_a_script_outside_the_directory_runs_the_job_again() {
 }
 
 #[test]
+fn submit_after_editing_a_script_in_the_home_directory_tracks_the_edit() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s\na\nb\n");
+    bash_ok(&cluster, "mkdir own && touch own/a.sh own/b.sh");
+    let submit = "HOME=$PWD/own raftq submit -q hold -g fit --table t.csv --key s --shell 'sh ~/{s}.sh'";
+    bash_ok(&cluster, submit);
+
+    write(&cluster, "own/b.sh", "true");
+
+    let planned = plan(&cluster, &format!("{submit} --dry-run"));
+    assert!(planned.contains("replacing 1 job (line 3): own/b.sh has changed"), "{planned}");
+}
+
+#[test]
 fn submit_with_changed_standard_input_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -g copy --key copy --wait --stdin-file in --shell 'cat >> runs'";

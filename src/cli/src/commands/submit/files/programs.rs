@@ -82,7 +82,12 @@ struct Search<'v> {
 
 /// Returns the paths of the programs and scripts. A program that is looked up in `PATH` has no slash.
 pub fn programs_of(argv: Option<&[String]>, shell: Option<&str>, variables: Variables) -> Vec<String> {
-    let mut search = Search { variables, directory: Some(".".to_owned()), written: Vec::new(), found: Vec::new() };
+    // A job's files are compared where it is submitted, so its home directory is the submitter's.
+    let home = || std::env::home_dir()?.into_os_string().into_string().ok();
+    let with_home = |name: &str| variables(name).or_else(|| if name == "HOME" { home() } else { None });
+
+    let mut search =
+        Search { variables: &with_home, directory: Some(".".to_owned()), written: Vec::new(), found: Vec::new() };
     if let Some(argv) = argv {
         search.command(&argv.iter().cloned().map(Some).collect::<Vec<_>>(), &[]);
     }
@@ -251,7 +256,11 @@ mod tests {
 
     #[test]
     fn programs_of_shell_text_are_its_programs_and_scripts() {
-        let variable = |name: &str| (name == "S").then(|| "a b".to_owned());
+        let variable = |name: &str| match name {
+            "S" => Some("a b".to_owned()),
+            "HOME" => Some("/h".to_owned()),
+            _ => None,
+        };
         for (text, expected) in [
             ("./fit data", "./fit"),
             ("bash -euo pipefail fit.sh data", "./fit.sh"),
@@ -270,6 +279,7 @@ mod tests {
             ("awk -F, -f sum.awk data | jq . data 2>&1 >out", "./sum.awk"),
             (">log 2>&1 ./a && \"./$S\" || ./$UNKNOWN # ./b", "./a,./a b"),
             ("(cd \"${S}\" && ./a); (./b); cd $X; ./c; /d", "./a b/a,./b,/d"),
+            ("~/a; sh ~/b; $HOME/c; '~/d'; ~ann/e; ./~/f; cd ~; ./g", "/h/a,/h/b,/h/c,./~/f,/h/g"),
             (". ./env.sh; if ./a; then echo \"$(./b)\"; fi", "./env.sh,./a,./b"),
             ("sh -ec 'cd x; ./a'; ./b", "./x/a,./b"),
             ("cc -o sim sim.c && ./sim; echo ls > run.sh; sh run.sh", ""),

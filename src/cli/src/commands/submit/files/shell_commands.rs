@@ -11,6 +11,7 @@ pub type Variables<'v> = &'v dyn Fn(&str) -> Option<String>;
 
 /// The nesting of subshells beyond which the text is ignored.
 const DEPTH_MAX: usize = 16;
+const WORD_ENDS: &str = " \t\n;&|()<>";
 
 #[derive(Default)]
 pub struct Command {
@@ -101,7 +102,12 @@ impl Parser<'_, '_> {
         let mut is_known = true;
         let mut quote = None;
 
-        while let Some(char) = self.chars.next_if(|char| quote.is_some() || !" \t\n;&|()<>".contains(*char)) {
+        if self.chars.next_if_eq(&'~').is_some() {
+            let is_home = self.chars.peek().is_none_or(|char| *char == '/' || WORD_ENDS.contains(*char));
+            word = (self.variables)("HOME").filter(|_| is_home).unwrap_or_else(|| "~".to_owned());
+        }
+
+        while let Some(char) = self.chars.next_if(|char| quote.is_some() || !WORD_ENDS.contains(*char)) {
             match (quote, char) {
                 (Some(open), _) if open == char => quote = None,
                 (Some('\''), _) => word.push(char),
