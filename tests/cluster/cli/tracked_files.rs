@@ -97,6 +97,17 @@ fn submit_after_editing_a_script_in_the_home_directory_tracks_the_edit() {
 }
 
 #[test]
+fn submit_after_editing_the_table_that_a_command_submits_runs_its_new_rows() {
+    let cluster = Cluster::of_one();
+    let script = "raftq submit -g driver --key driver --wait -- \
+                  raftq submit -g fit --table t.csv --key s --prune --shell 'echo {s} >> runs' && raftq wait -g fit";
+    for (table, expected) in [("s\n", ""), ("s\na\n", "a"), ("s\na\n", "")] {
+        write(&cluster, "t.csv", table);
+        assert_eq!(runs(&cluster, script), expected);
+    }
+}
+
+#[test]
 fn submit_with_changed_standard_input_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -g copy --key copy --wait --stdin-file in --shell 'cat >> runs'";

@@ -45,6 +45,8 @@ const SCRIPT_OPTIONS: [(&str, &str); 8] = [
 ];
 /// Programs that read their script from standard input, whatever their operands are.
 const SCRIPT_READERS: [&str; 5] = ["R", "duckdb", "mysql", "psql", "sqlite"];
+/// The options of `raftq submit` that name a list of jobs.
+const LIST_OPTIONS: [&str; 4] = ["--table", "--file", "-f", "--commands"];
 
 /// A program whose script is its first operand, or else its standard input.
 struct Interpreter {
@@ -138,6 +140,8 @@ impl Search<'_> {
         } else if name == "find" {
             let commands = arguments.split(|word| word.as_deref() == Some("-exec"));
             commands.skip(1).for_each(|command| self.command(command, &[]));
+        } else if name == "raftq" {
+            self.submitted_list(arguments, stdin);
         } else if let Some(interpreter) = INTERPRETERS.iter().find(|known| known.names.contains(&name)) {
             self.script(interpreter, name, arguments, stdin);
         } else if let Some((_, option)) = SCRIPT_OPTIONS.iter().find(|(known, _)| *known == name)
@@ -172,6 +176,24 @@ impl Search<'_> {
                 return self.add(word);
             } else {
                 return self.command(&arguments[position..], stdin);
+            }
+        }
+    }
+
+    /// A list of jobs is the script of `raftq submit`. The command after `--` belongs to those jobs.
+    fn submitted_list(&mut self, arguments: &[Word], stdin: &[Word]) {
+        let words = arguments.iter().map(Option::as_deref).take_while(|word| *word != Some("--"));
+        let mut words = words.skip_while(|word| !matches!(word, Some("submit" | "run")));
+
+        while let Some(word) = words.next() {
+            let word = word.unwrap_or_default();
+            let (option, value) = word.split_once('=').map_or((word, None), |(option, value)| (option, Some(value)));
+            if LIST_OPTIONS.contains(&option) {
+                match value.or_else(|| words.next().flatten()) {
+                    Some("-") => self.add_all(stdin),
+                    Some("") | None => {}
+                    Some(file) => self.add(file),
+                }
             }
         }
     }
@@ -280,6 +302,8 @@ mod tests {
             (">log 2>&1 ./a && \"./$S\" || ./$UNKNOWN # ./b", "./a,./a b"),
             ("(cd \"${S}\" && ./a); (./b); cd $X; ./c; /d", "./a b/a,./b,/d"),
             ("~/a; sh ~/b; $HOME/c; '~/d'; ~ann/e; ./~/f; cd ~; ./g", "/h/a,/h/b,/h/c,./~/f,/h/g"),
+            ("raftq submit --table a -- rm -f x; raftq run --file=b; raftq submit --commands - <c", "./a,./b,./c"),
+            ("raftq logs -f 1; ls >a; raftq submit --table a; raftq submit --table=$UNKNOWN <b", ""),
             (". ./env.sh; if ./a; then echo \"$(./b)\"; fi", "./env.sh,./a,./b"),
             ("sh -ec 'cd x; ./a'; ./b", "./x/a,./b"),
             ("cc -o sim sim.c && ./sim; echo ls > run.sh; sh run.sh", ""),
