@@ -108,6 +108,19 @@ fn submit_after_editing_the_table_that_a_command_submits_runs_its_new_rows() {
 }
 
 #[test]
+fn submit_owner_after_undoing_an_edit_runs_the_job_that_another_submitter_replaced() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "ref.sh", "raftq submit -g ref --key ref --input in --shell 'cat in >> runs'");
+    let owner = "raftq submit -g owner --key owner --wait -- sh ref.sh";
+
+    for (content, submit, expected) in [("a", owner, "a"), ("b", "sh ref.sh", "b"), ("a", owner, "a"), ("a", owner, "")]
+    {
+        write(&cluster, "in", content);
+        assert_eq!(runs(&cluster, &format!("{submit} && raftq wait -g ref")), expected);
+    }
+}
+
+#[test]
 fn submit_with_changed_standard_input_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "raftq submit -g copy --key copy --wait --stdin-file in --shell 'cat >> runs'";

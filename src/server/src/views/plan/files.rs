@@ -1,7 +1,10 @@
 //! Lists the files of other jobs that a submitter must know: those that upstream jobs write, which it must not compare,
 //! and those of the jobs that a row has submitted, which it must compare (docs/reference/files.md).
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use raftq_api::{
     endpoints::{FileRecord, OwnedFiles},
@@ -54,7 +57,7 @@ impl Planner<'_> {
     /// Returns `None` if the job has submitted no job that has files.
     pub(super) fn owned_files(&self, rows: &dyn RowReader, owner: &Job) -> Option<Box<OwnedFiles>> {
         let mut files = OwnedFiles::default();
-        for (id, spec) in lineage::keyed_descendants(rows, owner.first_of_chain()) {
+        for (id, spec) in self.with_successors(rows, lineage::keyed_descendants(rows, owner.first_of_chain())) {
             let Some(record) = spec.files.as_deref().filter(|_| self.is_own(&spec) && self.can_read(id)) else {
                 continue;
             };
@@ -71,6 +74,21 @@ impl Planner<'_> {
         files.inputs.sort_unstable();
         files.inputs.dedup();
         (!files.inputs.is_empty() || !files.outputs.is_empty()).then(|| Box::new(files))
+    }
+
+    /// Adds the newest job of each key. Another submitter may have replaced a shared job after an edit that has since
+    /// been undone, and the results are then those of the successor.
+    fn with_successors(
+        &self,
+        rows: &dyn RowReader,
+        mut jobs: BTreeMap<JobId, Arc<Spec>>,
+    ) -> BTreeMap<JobId, Arc<Spec>> {
+        let readers = jobs.values().filter(|spec| spec.files.as_ref().is_some_and(|files| !files.inputs.is_empty()));
+        let newest = readers.filter_map(|spec| self.newest_job(spec.unique.as_ref()?));
+        let successors: Vec<JobId> = newest.filter(|id| !jobs.contains_key(id)).collect();
+
+        jobs.extend(successors.into_iter().filter_map(|id| Some((id, read::stored_spec(rows, id)?))));
+        jobs
     }
 
     fn members_of(&self, rows: &dyn RowReader, group: &Arc<str>) -> Vec<JobId> {
