@@ -59,8 +59,6 @@ pub struct RaftStatus {
     pub reachable_address: Option<String>,
     pub applied: u64,
     pub committed: u64,
-    /// How long ago a quorum last confirmed this leader. `None` on other nodes.
-    pub quorum_acked_age_ms: Option<u64>,
     pub members: Vec<MemberStatus>,
     /// How far each responding member's wall clock is ahead of the agreed time.
     pub clocks_ahead_ms: BTreeMap<u64, i64>,
@@ -104,7 +102,6 @@ pub struct SyncStatus {
     pub count: u64,
     pub total_micros: u64,
     pub max_micros: u64,
-    pub last_micros: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

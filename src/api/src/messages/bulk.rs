@@ -294,13 +294,6 @@ pub struct BulkResult {
     pub error: Option<ErrorBody>,
 }
 
-impl BulkAnswer {
-    /// Creates a response with the cursor `next` and all counts at zero.
-    pub fn new(next: Option<JobId>) -> Self {
-        Self { next: next.map(|id| id.to_string()), ..Self::default() }
-    }
-}
-
 /// Why one job was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "Refusal"))]

@@ -211,12 +211,7 @@ impl JobParts {
     }
 
     /// If the last attempt failed, returns the worker's summary, or else the last line of its standard error, of the
-    /// worker's error or of its standard output.
-    pub fn error_line(&self) -> Option<&str> {
-        self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?.error_lines().next()
-    }
-
-    /// Like [`Self::error_line`], but without escape sequences. This is the field `error_line`.
+    /// worker's error or of its standard output, without escape sequences. This is the field `error_line`.
     pub fn error_summary(&self) -> Option<String> {
         attempt_error_line(self.last_attempt()?)
     }

@@ -11,7 +11,7 @@ use raftq_types::{
 };
 
 use super::{
-    leases::{DelayLimit, LeaseItem, LeasesRequest},
+    leases::{DelayLimit, LeaseItem},
     log::{LogEntry, LogItem},
     steps::{StepVersion, to_new_steps},
     submit::decode_spec,
@@ -25,16 +25,6 @@ use crate::{
 /// The limit for a call, and for all calls of a request. Each entry is a row, and a touch is never postponed. Clients
 /// send fewer in one call, and split a request that is too large.
 pub(super) const LOG_ENTRIES_MAX: usize = 100_000;
-
-impl LeasesRequest {
-    pub fn items_into_queue(items: Vec<LeaseItem>) -> Result<Vec<command::LeaseItem>, Refusal> {
-        let converted = items
-            .into_iter()
-            .enumerate()
-            .map(|(index, item)| item.into_call().map_err(|refusal| refusal.within(&format!("items[{index}]"))));
-        converted.collect()
-    }
-}
 
 impl LeaseItem {
     /// Converts the item to the core's type. An error identifies the invalid field.

@@ -223,15 +223,16 @@ fn malformed_claim_is_rejected() {
 
 #[test]
 fn lease_items_become_actions() {
-    let items = |text: &str| {
-        decode::<LeasesRequest>(text.as_bytes()).and_then(|request| LeasesRequest::items_into_queue(request.items))
+    let call = |text: &str| -> Result<_, Refusal> {
+        let item = decode::<LeasesRequest>(text.as_bytes())?.items.remove(0);
+        item.into_call().map_err(|refusal| refusal.within("items[0]"))
     };
 
-    let finish = items(
+    let finish = call(
         r#"{"items": [{"job": 1, "lease": 2, "do": "finish", "outcome": "success", "result": {"a":1}, "jobs": [{"sleep": 1}, {"slep": 1}]}]}"#,
     )
     .unwrap();
-    match &finish[0].action {
+    match &finish.action {
         LeaseAction::Success { result: Some(result), jobs, .. } => {
             assert_eq!(&*result.0, r#"{"a":1}"#);
             assert!(jobs[0].is_ok());
@@ -249,7 +250,7 @@ fn lease_items_become_actions() {
         (r#"{"job": 1, "lease": 2, "do": "finish", "outcome": "failure"}"#, "items[0].fail_reason"),
         (r#"{"job": 1, "lease": 2, "do": "start", "colour": 1}"#, "items[0].colour"),
     ] {
-        assert_eq!(field_of(items(&format!(r#"{{"items": [{item}]}}"#)).unwrap_err()), field, "{item}");
+        assert_eq!(field_of(call(&format!(r#"{{"items": [{item}]}}"#)).unwrap_err()), field, "{item}");
     }
 }
 
@@ -289,7 +290,7 @@ fn unreadable_json_is_rejected_on_input() {
             let request = decode::<LeasesRequest>(text.as_bytes());
             let refusal = match request {
                 Err(refusal) => refusal,
-                Ok(request) => LeasesRequest::items_into_queue(request.items).expect_err(&text),
+                Ok(mut request) => request.items.remove(0).into_call().expect_err(&text).within("items[0]"),
             };
             let expected = if nested && !bad.ends_with(']') { "body".to_owned() } else { format!("items[0].{field}") };
             assert_eq!(field_of(refusal), expected, "{text}");
@@ -339,10 +340,10 @@ fn lease_action_round_trips() {
     ] {
         let item = LeaseItem { job: JobId(1), lease: LeaseId(2), ..action.clone().into() };
         let read: LeaseItem = serde_json::from_str(&serde_json::to_string(&item).unwrap()).unwrap();
-        let read = LeasesRequest::items_into_queue(vec![read]).expect("it is accepted");
-        assert_eq!(read[0].job, JobId(1));
-        assert_eq!(read[0].lease, LeaseId(2));
-        assert_eq!(read[0].action, action);
+        let read = read.into_call().expect("it is accepted");
+        assert_eq!(read.job, JobId(1));
+        assert_eq!(read.lease, LeaseId(2));
+        assert_eq!(read.action, action);
     }
 }
 

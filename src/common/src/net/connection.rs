@@ -1,6 +1,6 @@
 //! An open connection to a node, independent of how it was opened and secured.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -15,13 +15,4 @@ pub struct NodeConnection {
     pub node: String,
     /// Header lines for every request, including their line terminators. They can contain a token.
     pub headers: Arc<str>,
-}
-
-impl NodeConnection {
-    /// Opens a plaintext connection whose requests carry no token.
-    pub async fn connect_plain(node: &str) -> io::Result<Self> {
-        let stream = super::connect(node).await?;
-        stream.set_nodelay(true)?;
-        Ok(Self { wire: Box::new(stream), node: node.to_owned(), headers: "".into() })
-    }
 }

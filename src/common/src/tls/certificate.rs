@@ -16,7 +16,6 @@ pub struct CertificateInfo {
     /// The start of the validity period. Both bounds are Unix times in seconds.
     pub begins: u64,
     pub ends: u64,
-    pub is_authority: bool,
 }
 
 impl CertificateInfo {
@@ -32,7 +31,6 @@ impl CertificateInfo {
             names: names.unwrap_or_default(),
             begins: seconds(certificate.validity().not_before.timestamp()),
             ends: seconds(certificate.validity().not_after.timestamp()),
-            is_authority: certificate.is_ca(),
         })
     }
 

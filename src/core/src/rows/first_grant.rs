@@ -5,14 +5,9 @@
 //! and deleting a row. The index of finished jobs shares rows in the same way, and a job's only attempt is stored in
 //! the finished job's row. Together, these save a follower almost half of its work per job in batches of 100.
 
-use raftq_types::{grants::SpanGrants, id_bitmap, job::Job};
+use raftq_types::{id_bitmap, job::Job};
 
-use crate::rows::{Row, RowReader, TypedRows, keys, submitted_only};
-
-pub fn grants_from_row(row: Row) -> SpanGrants {
-    let Row::Grants(grants) = row else { panic!("a row of granted jobs holds grants") };
-    *grants
-}
+use crate::rows::{RowReader, TypedRows, keys, submitted_only};
 
 /// Reconstructs all of these jobs from the stored rows and returns their IDs.
 pub fn load(rows: &dyn RowReader, mut each: impl FnMut(Job)) -> id_bitmap::PersistentIdSet {

@@ -76,12 +76,7 @@ impl RowChanges {
         self.scan_from(rows, first).within_prefix()
     }
 
-    /// Deletes every row whose key starts with the job's ID. The caller deletes the job's other rows.
-    pub fn drop_job(&mut self, id: JobId) {
-        self.drop_jobs(&[id]);
-    }
-
-    /// Like [`Self::drop_job`], for sorted IDs.
+    /// Deletes every row whose key starts with one of the sorted IDs. The caller deletes the jobs' other rows.
     pub fn drop_jobs(&mut self, ids: &[JobId]) {
         self.meter.charge(Cost::rows(ids.len() as u64));
 
@@ -257,7 +252,7 @@ mod tests {
         let mut rows = MemoryRows::default();
         rows.rows.extend([1, 2, 3].map(|id| (RowKey::Ended(JobId(id)), Row::Mark)));
         let mut changes = RowChanges::default();
-        changes.drop_job(JobId(2));
+        changes.drop_jobs(&[JobId(2)]);
 
         let mut visited = Vec::new();
         changes.scan_rows(&rows, &RowKey::Ended(JobId(0)), None, &mut |key, _| {

@@ -60,7 +60,6 @@ pub struct SyncLatency {
     pub syncs: AtomicU64,
     pub sync_micros: AtomicU64,
     pub sync_micros_max: AtomicU64,
-    pub last_sync_micros: AtomicU64,
 }
 
 pub struct WriterTask {
@@ -188,7 +187,6 @@ impl<'a> WriteTimer<'a> {
 impl Drop for WriteTimer<'_> {
     fn drop(&mut self) {
         let micros = self.0.writes.end();
-        self.0.last_sync_micros.store(micros, Ordering::Relaxed);
         self.0.syncs.fetch_add(1, Ordering::Relaxed);
         self.0.sync_micros.fetch_add(micros, Ordering::Relaxed);
         self.0.sync_micros_max.fetch_max(micros, Ordering::Relaxed);

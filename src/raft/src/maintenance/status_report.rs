@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use openraft::{Instant, LogIdOptionExt, ServerState};
+use openraft::{LogIdOptionExt, ServerState};
 
 use crate::{
     membership::joint_config::NodeList,
@@ -87,7 +87,6 @@ impl NodeCore {
             reachable_address: self.options.exposure.address.clone(),
             applied: summary.index,
             committed: metrics.cluster_committed.index().unwrap_or(0).max(summary.index),
-            quorum_acked_age_ms: metrics.last_quorum_acked.map(|at| millis(at.elapsed())),
             members: self.members(),
             clocks_ahead_ms,
             is_wall_clock_off,
@@ -164,11 +163,6 @@ impl NodeCore {
             count: latency.syncs.load(Relaxed),
             total_micros: latency.sync_micros.load(Relaxed),
             max_micros: latency.sync_micros_max.load(Relaxed),
-            last_micros: latency.last_sync_micros.load(Relaxed),
         }
     }
-}
-
-fn millis(duration: std::time::Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

@@ -125,7 +125,7 @@ mod tests {
             store.write(batch).unwrap();
 
             let mut changes = RowChanges::default();
-            removed.iter().for_each(|&job| changes.drop_job(JobId(job)));
+            removed.iter().for_each(|&job| changes.drop_jobs(&[JobId(job)]));
             let mut batch = Batch::new();
             put_changes(&changes, &store, &mut batch).unwrap();
             store.write(batch).unwrap();
