@@ -60,7 +60,7 @@ class JobFields:
 
     @property
     def fields(self) -> dict[str, Any]:
-        """The job's fields; see docs/reference/job-fields.md. After a read of only the result or status, this fetches the rest."""
+        """The job's fields; see docs/reference/job-fields.md. After reading only a result or status, this fetches the rest."""
         if self._has_only_outcome or self._has_only_status:
             self._fetch_missing()
         return self._fields
@@ -231,7 +231,7 @@ class JobWaiter:
 
     def __init__(self, job: JobFields, timeout: float | None, started: float | None = None, *, needs_fields: bool = True) -> None:
         self._job = job
-        #: Whether the final check reads the whole job. A caller who awaits only a result needs that only once the job has settled.
+        #: Whether the final check reads the whole job. A wait for a result needs that only once the job has settled.
         self._needs_fields = needs_fields
         self._has_polled_status = False
         #: The job, or its latest known continuation.

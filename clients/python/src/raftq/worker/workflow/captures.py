@@ -156,7 +156,7 @@ class _Guard:
 
     __contains__ = __eq__ = __hash__ = __iter__ = __len__ = __repr__ = _read
     # `isinstance` and `json` ask for the class. Code that takes the guard for an unknown type would go wrong.
-    __class__ = property(_read)  # type: ignore[assignment]
+    __class__ = property(_read)
 
 
 # Operators and C extensions bypass `__class__`, and put this name into their own errors.
