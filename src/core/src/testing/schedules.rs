@@ -1,9 +1,8 @@
 //! Schedule commands for golden scripts. `schedule NAME every=5000 overlap=skip SPEC...` defines a schedule, and `plan`
 //! and `fire` simulate the leader.
 
-use std::{fmt::Write, sync::Arc};
+use std::{fmt::Write, iter::from_fn, sync::Arc};
 
-use goldenscript::ArgumentConsumer;
 use raftq_types::{
     command::{Definition, DueSlot, ScheduleAdvance, ScheduleChange},
     ids::{Index, WallMs},
@@ -12,10 +11,8 @@ use raftq_types::{
 
 use crate::{
     state::schedules::Schedules,
-    testing::script_args::{self, ParseResult},
+    testing::script_args::{self, ParseKey, ParseResult, ScriptArgs},
 };
-
-type ScriptArgs<'a> = ArgumentConsumer<'a>;
 
 /// Parses a schedule command. Returns `None` for any other command.
 pub fn parse_change(name: &str, args: &mut ScriptArgs, known: &Schedules) -> ParseResult<Option<ScheduleChange>> {
@@ -33,23 +30,23 @@ pub fn parse_change(name: &str, args: &mut ScriptArgs, known: &Schedules) -> Par
 }
 
 fn subject(args: &mut ScriptArgs) -> ParseResult<Arc<str>> {
-    Ok(args.next_pos().ok_or("which schedule?")?.value.as_str().into())
+    Ok(args.next_pos().ok_or("which schedule?")?.into())
 }
 
 fn put(name: Arc<str>, args: &mut ScriptArgs) -> ParseResult<ScheduleChange> {
-    let word = |args: &mut ScriptArgs, key| args.lookup(key).map(|arg| arg.value.clone());
+    let word = |args: &mut ScriptArgs, key| args.take_key(key).map(str::to_owned);
     let timing = match word(args, "cron") {
         Some(expression) => {
             let time_zone = word(args, "zone").unwrap_or_else(|| "UTC".to_owned());
             Timing::Cron { expression: expression.into(), time_zone: time_zone.into() }
         }
-        None => Timing::Every { ms: args.lookup_parse("every")?.unwrap_or(1_000) },
+        None => Timing::Every { ms: args.parse_key("every")?.unwrap_or(1_000) },
     };
     let overlap = if word(args, "overlap").as_deref() == Some("skip") { Overlap::Skip } else { Overlap::Allow };
     let missed = if word(args, "missed").as_deref() == Some("skip") { Missed::Skip } else { Missed::Once };
-    let paused = args.lookup_parse("paused")?;
-    let if_absent = args.lookup_parse("if_absent")?.unwrap_or(false);
-    let spec: Vec<String> = args.rest_key().iter().map(|arg| format!("{}={}", arg.name(), arg.value)).collect();
+    let paused = args.parse_key("paused")?;
+    let if_absent = args.parse_key("if_absent")?.unwrap_or(false);
+    let spec: Vec<String> = from_fn(|| args.next_key()).map(|(key, value)| format!("{key}={value}")).collect();
     let definition =
         Definition { timing, missed, overlap, whole_run: false, paused, spec: Arc::new(script_args::spec(&spec)?) };
     Ok(ScheduleChange::Put { name, definition: Box::new(definition), if_absent })
@@ -62,13 +59,13 @@ fn advance(args: &mut ScriptArgs, known: &Schedules) -> ParseResult<ScheduleAdva
     let (version, from) =
         known.all().get(&name).map_or((Index(0), NextSlot::Unplanned), |schedule| (schedule.version, schedule.next));
     let next = |ms: Option<u64>| ms.map_or(NextSlot::Never, |ms| NextSlot::Slot(WallMs(ms)));
-    let missed = args.lookup_parse("missed")?.unwrap_or(false);
-    let slot = args.lookup_parse("slot")?.map(|at| DueSlot { at: WallMs(at), text: at.to_string().into(), missed });
+    let missed = args.parse_key("missed")?.unwrap_or(false);
+    let slot = args.parse_key("slot")?.map(|at| DueSlot { at: WallMs(at), text: at.to_string().into(), missed });
     Ok(ScheduleAdvance {
         name,
-        version: args.lookup_parse("version")?.map_or(version, Index),
-        from: args.lookup_parse("from")?.map_or(from, |ms| next(Some(ms))),
-        to: next(args.lookup_parse("to")?),
+        version: args.parse_key("version")?.map_or(version, Index),
+        from: args.parse_key("from")?.map_or(from, |ms| next(Some(ms))),
+        to: next(args.parse_key("to")?),
         slot,
         missed: None,
     })

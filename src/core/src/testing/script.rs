@@ -2,9 +2,9 @@
 //!
 //! `UPDATE_GOLDENFILES=1` regenerates the expected output. Review the diff before you commit it.
 
-use std::{error::Error, sync::Arc};
+use std::{error::Error, iter::from_fn, sync::Arc};
 
-use goldenscript::{Argument, ArgumentConsumer};
+use goldenscript::{Argument, Context};
 use raftq_types::feature_level::FeatureLevel;
 use raftq_types::{
     command::{
@@ -24,7 +24,7 @@ use crate::{
     rows::{Row, RowKey, RowReader},
     testing::{
         TestReplica, schedules,
-        script_args::{self, ParseResult},
+        script_args::{self, ParseKey, ParseResult, ScriptArgs},
         trace,
     },
 };
@@ -93,20 +93,20 @@ struct Script {
     replica: TestReplica,
 }
 
-type ScriptArgs<'a> = ArgumentConsumer<'a>;
-
 impl goldenscript::Runner for Script {
-    fn run(&mut self, command: &goldenscript::Command) -> Result<String, Box<dyn Error>> {
+    type Command = goldenscript::Command;
+
+    fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
         if let Some(text) = self.run_query(&command.name, &mut args)? {
-            args.reject_rest()?;
+            args.reject_next()?;
             return Ok(text);
         }
-        let by = args.lookup("by").map_or("tester".to_owned(), |by| by.value.clone());
+        let by = args.take_key("by").unwrap_or("tester");
         let key = key(&mut args)?;
         let command = self.command(&command.name, &mut args)?;
-        args.reject_rest()?;
-        Ok(trace::format_applied(&self.replica.apply(&by, key, command)))
+        args.reject_next()?;
+        Ok(trace::format_applied(&self.replica.apply(by, key, command)))
     }
 }
 
@@ -190,9 +190,9 @@ impl Script {
         Ok(RestorePoint {
             index: Index(number(args)?),
             wall: self.replica.clocks.wall,
-            last_job: JobId(args.lookup_parse("last_job")?.unwrap_or(0)),
-            last_lease: LeaseId(args.lookup_parse("last_lease")?.unwrap_or(0)),
-            paused: args.lookup_parse("paused")?.unwrap_or(false),
+            last_job: JobId(args.parse_key("last_job")?.unwrap_or(0)),
+            last_lease: LeaseId(args.parse_key("last_lease")?.unwrap_or(0)),
+            paused: args.parse_key("paused")?.unwrap_or(false),
         })
     }
 
@@ -213,19 +213,19 @@ impl Script {
     }
 
     fn list(&self, args: &mut ScriptArgs) -> ParseResult<String> {
-        let queue = args.lookup("queue").map(|queue| queue.value.clone());
-        let status = args.lookup("status").map(|status| status.value.clone());
+        let queue = args.take_key("queue").map(|queue| queue.to_owned());
+        let status = args.take_key("status").map(|status| status.to_owned());
         let status = status.and_then(|name| Status::ALL.into_iter().find(|candidate| candidate.name() == name));
-        let after = JobId(args.lookup_parse("after")?.unwrap_or(0));
-        let limit = args.lookup_parse("limit")?.unwrap_or(100);
+        let after = JobId(args.parse_key("after")?.unwrap_or(0));
+        let limit = args.parse_key("limit")?.unwrap_or(100);
         let ids = self.replica.state.ids(LiveJobFilter { queue: queue.as_deref(), status }, after, limit);
         Ok(format!("{:?}\n", ids.iter().map(|id| id.0).collect::<Vec<_>>()))
     }
 
     fn demand(&self, args: &mut ScriptArgs) -> ParseResult<String> {
-        let names = |arg: Option<&Argument>| arg.map(|arg| arg.value.split(',').map(Arc::from).collect::<Vec<_>>());
-        let queues = names(args.lookup("queues"));
-        let kinds = names(args.lookup("kinds"));
+        let names = |arg: Option<&str>| arg.map(|arg| arg.split(',').map(Arc::from).collect::<Vec<_>>());
+        let queues = names(args.take_key("queues"));
+        let kinds = names(args.take_key("kinds"));
         let holders: Vec<_> = self.replica.state.busy_workers(&text(args).unwrap_or_default()).collect();
         let demand = self.replica.state.demand(queues.as_deref(), kinds.as_deref(), DemandPrecision::Rounded);
         let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s, .. }| {
@@ -247,12 +247,12 @@ impl Script {
 
     /// Builds the notification job for the specified notice, or for the oldest notice by default.
     fn notification(&self, args: &mut ScriptArgs) -> ParseResult<Notification> {
-        let named = args.lookup("notice").map(|id| id.value.clone());
+        let named = args.take_key("notice").map(|id| id.to_owned());
         let notice = match named.as_deref().and_then(|id| id.split_once('/')) {
             Some((index, number)) => NoticeId { index: Index(index.parse()?), number: number.parse()? },
             None => self.replica.state.notices().keys().next().copied().unwrap_or_default(),
         };
-        let is_there = args.lookup_parse("job")?.unwrap_or(true);
+        let is_there = args.parse_key("job")?.unwrap_or(true);
         let job = is_there.then(|| script_args::spec(&rest(args))).transpose()?.map(Arc::new);
         Ok(Notification { notice, job })
     }
@@ -284,48 +284,48 @@ impl Script {
             return Ok(Command::Schedule(change));
         }
 
-        let reason = if name == "batch" || name == "submit" { None } else { args.lookup("reason") };
-        let reason: Option<Box<str>> = reason.map(|reason| reason.value.as_str().into());
+        let reason = if name == "batch" || name == "submit" { None } else { args.take_key("reason") };
+        let reason: Option<Box<str>> = reason.map(Into::into);
 
         Ok(match name {
-            "tick" => Command::Tick { hold_wall: args.lookup_parse("hold_wall")?.unwrap_or(false) },
+            "tick" => Command::Tick { hold_wall: args.parse_key("hold_wall")?.unwrap_or(false) },
             "submit" => Command::Submit { jobs: vec![Ok(Arc::new(script_args::spec(&rest(args))?))], atomic: false },
             "batch" => {
-                let atomic = args.lookup_parse("atomic")?.unwrap_or(false);
-                let once: bool = args.lookup_parse("once")?.unwrap_or(false);
-                let jobs = members(args.rest_pos())?;
+                let atomic = args.parse_key("atomic")?.unwrap_or(false);
+                let once: bool = args.parse_key("once")?.unwrap_or(false);
+                let jobs = members(args)?;
                 if once { Command::SubmitOnce { jobs, atomic } } else { Command::Submit { jobs, atomic } }
             }
             "claim" => Command::Claim(script_args::claim(&rest(args))?),
             "start" | "touch" | "success" | "success-keeping" | "failure" | "release" | "give-up" => {
-                let claim = args.lookup("then").map(|claim| script_args::claim(&split(&claim.value))).transpose()?;
+                let claim = args.take_key("then").map(|claim| script_args::claim(&split(claim))).transpose()?;
                 Command::Leases { items: vec![self.item(name, args, reason)?], claim }
             }
             "cancel" => Command::Cancel { ids: ids(args)?, how: how(args)?, reason },
             "requeue-piece" => {
                 let ids = ids(args)?;
-                let next = args.lookup_parse("next")?.map(JobId);
-                let versions = args.lookup("versions").map(|versions| script_args::ids(&versions.value)).transpose()?;
+                let next = args.parse_key("next")?.map(JobId);
+                let versions = args.take_key("versions").map(|versions| script_args::ids(versions)).transpose()?;
                 let versions = versions.unwrap_or_default().into_iter().map(|id| Index(id.0)).collect();
                 Command::Chunk { command: Box::new(Command::Requeue { ids: ids.clone() }), ids, versions, next }
             }
             "requeue" => Command::Requeue { ids: ids(args)? },
             "hold" => Command::Hold { ids: ids(args)?, reason },
             "priority" => {
-                let priority = Priority(args.lookup_parse("to")?.unwrap_or(0));
+                let priority = Priority(args.parse_key("to")?.unwrap_or(0));
                 Command::Priority { ids: ids(args)?, priority }
             }
             "archive" => Command::Archive { ids: ids(args)? },
             "autoarchive" => Command::Autoarchive(Autoarchive {
-                age_ms: args.lookup_parse("age")?,
-                limit: args.lookup_parse("limit")?.unwrap_or(100),
+                age_ms: args.parse_key("age")?,
+                limit: args.parse_key("limit")?.unwrap_or(100),
                 after: None,
             }),
             "delete" => Command::Delete { ids: ids(args)? },
             "edit" => {
                 let id = JobId(number(args)?);
-                let version = args.lookup_parse("if_version")?.map(Index);
-                let read_at = args.lookup_parse("read_at")?.map(Index);
+                let version = args.parse_key("if_version")?.map(Index);
+                let read_at = args.parse_key("read_at")?.map(Index);
                 let spec = Ok(Some(Arc::new(script_args::spec(&rest(args))?)));
                 let edit = Command::Edit { id, edit: Box::new(JobEdit { spec, read_at }) };
                 match version {
@@ -335,28 +335,28 @@ impl Script {
             }
             "drain" => Command::Drain { drained: text(args)? == "on", reason },
             "pause" | "resume" => {
-                let queue = args.next_pos().map(|name| name.value.as_str().into());
+                let queue = args.next_pos().map(Into::into);
                 let paused = name == "pause";
-                match args.lookup_parse("for")? {
+                match args.parse_key("for")? {
                     Some(for_ms) => Command::PauseFor { queue, for_ms },
                     None => Command::Pause { queue, paused },
                 }
             }
             "pool" => Command::Pool(PoolChange {
-                active: args.lookup_parse("active")?,
-                size: args.lookup_parse("size")?,
-                queues: args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect()),
+                active: args.parse_key("active")?,
+                size: args.parse_key("size")?,
+                queues: args.take_key("queues").map(|names| names.split(',').map(Arc::from).collect()),
             }),
-            "limit" => Command::Limit { name: text(args)?.as_str().into(), max: args.lookup_parse("max")? },
+            "limit" => Command::Limit { name: text(args)?.as_str().into(), max: args.parse_key("max")? },
             "fair" => Command::Fair { queue: text(args)?.as_str().into(), fair: text(args)? == "on" },
             "pause-worker" => Command::PauseWorker { id: text(args)?.as_str().into(), paused: text(args)? == "on" },
             "evict" => {
-                let force = args.lookup_parse("force")?.unwrap_or(false);
+                let force = args.parse_key("force")?.unwrap_or(false);
                 Command::Worker(WorkerChange::Evict { id: text(args)?.as_str().into(), force })
             }
             "settings" => Command::Policy(settings(args)?),
             "on-failure" => {
-                let command = args.next_pos().map(|command| command.value.as_str().into());
+                let command = args.next_pos().map(Into::into);
                 Command::PolicyAndFailureCommand(PolicyChange::default(), command)
             }
             "tell" => Command::Tell(vec![self.notification(args)?]),
@@ -374,54 +374,51 @@ impl Script {
         let job = JobId(number(args)?);
         let current_lease =
             self.replica.state.job(job).and_then(|job| job.lease()).map_or(LeaseId(0), |lease| lease.id);
-        let lease = args.lookup_parse("lease")?.map_or(current_lease, LeaseId);
+        let lease = args.parse_key("lease")?.map_or(current_lease, LeaseId);
 
-        let json = |arg: Option<&Argument>| arg.map(|arg| Json(arg.value.as_str().into()));
+        let json = |arg: Option<&str>| arg.map(|arg| Json(arg.into()));
         let report = Box::new(FinishReport {
-            wall_ms: args.lookup_parse("wall_ms")?,
-            peak_ram_mb: args.lookup_parse("peak")?,
-            stdout: args.lookup("stdout").map(|text| text.value.as_str().into()),
-            error: args.lookup("error").map(|text| text.value.as_str().into()),
+            wall_ms: args.parse_key("wall_ms")?,
+            peak_ram_mb: args.parse_key("peak")?,
+            stdout: args.take_key("stdout").map(Into::into),
+            error: args.take_key("error").map(Into::into),
             facts: AttemptFacts {
-                process_started: args.lookup_parse("process_started")?,
-                worker_expired: args.lookup_parse("worker_expired")?.unwrap_or(false),
+                process_started: args.parse_key("process_started")?,
+                worker_expired: args.parse_key("worker_expired")?.unwrap_or(false),
                 ..AttemptFacts::default()
             },
             ..FinishReport::default()
         });
-        let log_seq = args.lookup_parse("seq")?;
-        let log = args.lookup("log").map_or(Vec::new(), |lines| log(&lines.value));
+        let log_seq = args.parse_key("seq")?;
+        let log = args.take_key("log").map_or(Vec::new(), |lines| log(lines));
 
         let action = match name {
-            "start" => LeaseAction::Start {
-                host: args.lookup("host").map(|host| host.value.as_str().into()),
-                pid: args.lookup_parse("pid")?,
-            },
+            "start" => LeaseAction::Start { host: args.take_key("host").map(Into::into), pid: args.parse_key("pid")? },
             "touch" => {
-                let progress = json(args.lookup("progress"));
-                let checkpoint = json(args.lookup("checkpoint"));
+                let progress = json(args.take_key("progress"));
+                let checkpoint = json(args.take_key("checkpoint"));
                 LeaseAction::Touch { log, log_seq, progress, checkpoint }
             }
             "success" => LeaseAction::Success {
-                result: json(args.lookup("result")),
-                atomic_children: args.lookup_parse("atomic")?.unwrap_or(false),
-                jobs: members(args.rest_pos())?,
+                result: json(args.take_key("result")),
+                atomic_children: args.parse_key("atomic")?.unwrap_or(false),
+                jobs: members(args)?,
                 report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
             "success-keeping" => LeaseAction::SuccessKeepingJobs {
-                result: json(args.lookup("result")),
-                jobs: members(args.rest_pos())?,
+                result: json(args.take_key("result")),
+                jobs: members(args)?,
                 report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
             "failure" => LeaseAction::Failure {
                 fail_reason: reason.unwrap_or_else(|| "exit_nonzero".into()),
-                retryable: args.lookup_parse("retryable")?,
-                delay_ms: args.lookup_parse("delay")?,
+                retryable: args.parse_key("retryable")?,
+                delay_ms: args.parse_key("delay")?,
                 report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
             "release" => {
-                let delay_ms = args.lookup_parse("delay")?.unwrap_or(0);
-                match args.lookup("cause").map(|cause| script_args::release_cause(&cause.value)).transpose()? {
+                let delay_ms = args.parse_key("delay")?.unwrap_or(0);
+                match args.take_key("cause").map(|cause| script_args::release_cause(cause)).transpose()? {
                     Some(cause) => LeaseAction::ReleaseWithCause { cause, delay_ms, reason },
                     None => LeaseAction::Release { delay_ms, reason },
                 }
@@ -429,9 +426,9 @@ impl Script {
             _ => LeaseAction::GiveUp { reason },
         };
 
-        let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);
-        let extra = args.lookup_parse("to")?.map(Priority).map(LeaseActionModifier::Priority).or(remove);
-        let delay_limit = args.lookup_parse("delay_limit")?;
+        let remove = args.parse_key("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);
+        let extra = args.parse_key("to")?.map(Priority).map(LeaseActionModifier::Priority).or(remove);
+        let delay_limit = args.parse_key("delay_limit")?;
         let extra = extra.or(delay_limit.map(|delay_ms| LeaseActionModifier::DelayLimit { name: None, delay_ms }));
         let action = extra.map_or(action.clone(), |extra| LeaseAction::With(Box::new(action), extra));
         Ok(LeaseItem { job, lease, action })
@@ -439,14 +436,14 @@ impl Script {
 }
 
 fn key(args: &mut ScriptArgs) -> ParseResult<Option<IdempotencyKey>> {
-    let Some(key) = args.lookup("key") else { return Ok(None) };
-    let (name, number) = key.value.split_once('/').unwrap_or((&key.value, "0"));
-    let digest = args.lookup_parse("digest")?.unwrap_or(0);
+    let Some(key) = args.take_key("key") else { return Ok(None) };
+    let (name, number) = key.split_once('/').unwrap_or((key, "0"));
+    let digest = args.parse_key("digest")?.unwrap_or(0);
     Ok(Some(IdempotencyKey { name: name.into(), number: number.parse()?, digest }))
 }
 
 fn text(args: &mut ScriptArgs) -> ParseResult<String> {
-    Ok(args.next_pos().ok_or("something is missing")?.value.clone())
+    Ok(args.next_pos().ok_or("something is missing")?.to_owned())
 }
 
 fn number(args: &mut ScriptArgs) -> ParseResult<u64> {
@@ -458,19 +455,20 @@ fn ids(args: &mut ScriptArgs) -> ParseResult<Vec<JobId>> {
 }
 
 fn rest(args: &mut ScriptArgs) -> Vec<String> {
-    let word = |arg: &Argument| match &arg.key {
-        Some(key) => vec![format!("{key}={}", arg.value)],
-        None => split(&arg.value),
+    let word = |arg: &Argument| match arg {
+        Argument::KeyValue(key, value) => vec![format!("{key}={value}")],
+        Argument::Positional(words) => split(words),
+        other => vec![other.to_string()],
     };
-    args.rest().into_iter().flat_map(word).collect()
+    args.flat_map(word).collect()
 }
 
 fn split(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn members(args: Vec<&Argument>) -> ParseResult<Vec<BatchItem>> {
-    args.into_iter().map(|arg| Ok(Ok(Arc::new(script_args::spec(&split(&arg.value))?)))).collect()
+fn members(args: &mut ScriptArgs) -> ParseResult<Vec<BatchItem>> {
+    from_fn(|| args.next_pos()).map(|arg| Ok(Ok(Arc::new(script_args::spec(&split(arg))?)))).collect()
 }
 
 /// `TYPE:TEXT,TYPE:TEXT`
@@ -480,7 +478,7 @@ fn log(text: &str) -> Vec<(Box<str>, Box<str>)> {
 }
 
 fn how(args: &mut ScriptArgs) -> ParseResult<CancelHow> {
-    Ok(match args.lookup("how").map(|how| how.value.as_str()) {
+    Ok(match args.take_key("how") {
         Some("kill") => CancelHow::Kill,
         Some("after_op") => CancelHow::AfterOp,
         Some(other) => return Err(format!("unknown way to cancel: {other}").into()),
@@ -489,30 +487,30 @@ fn how(args: &mut ScriptArgs) -> ParseResult<CancelHow> {
 }
 
 fn settings(args: &mut ScriptArgs) -> ParseResult<PolicyChange> {
-    let never = |arg: Option<&Argument>| -> ParseResult<Option<Option<u64>>> {
-        arg.map(|arg| if arg.value == "never" { Ok(None) } else { Ok(Some(arg.parse()?)) }).transpose()
+    let never = |arg: Option<&str>| -> ParseResult<Option<Option<u64>>> {
+        arg.map(|arg| if arg == "never" { Ok(None) } else { Ok(Some(arg.parse()?)) }).transpose()
     };
     Ok(PolicyChange {
-        live_jobs_max: args.lookup_parse("live_jobs_max")?,
-        archive_after_ms: never(args.lookup("archive_after"))?,
-        delete_after_ms: never(args.lookup("delete_after"))?,
-        pool_timeout_ms: args.lookup_parse("pool_timeout")?,
-        hold_impossible: args.lookup_parse("hold_impossible")?,
+        live_jobs_max: args.parse_key("live_jobs_max")?,
+        archive_after_ms: never(args.take_key("archive_after"))?,
+        delete_after_ms: never(args.take_key("delete_after"))?,
+        pool_timeout_ms: args.parse_key("pool_timeout")?,
+        hold_impossible: args.parse_key("hold_impossible")?,
         limit_delay_max_ms: None,
     })
 }
 
 fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     let id: Arc<str> = text(args)?.as_str().into();
-    let ttl_ms = args.lookup_parse("ttl")?;
-    let is_pool = args.lookup_parse("pool")?.unwrap_or(false);
-    let queues = args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect());
-    let instance = args.lookup_parse("instance")?;
+    let ttl_ms = args.parse_key("ttl")?;
+    let is_pool = args.parse_key("pool")?.unwrap_or(false);
+    let queues = args.take_key("queues").map(|names| names.split(',').map(Arc::from).collect());
+    let instance = args.parse_key("instance")?;
 
-    let resources: Vec<&Argument> = args.rest_key();
+    let resources: Vec<_> = from_fn(|| args.next_key()).collect();
     let mut free = Free::default();
-    for resource in &resources {
-        script_args::set_resource(&mut free, resource.name(), &resource.value)?;
+    for (name, amount) in &resources {
+        script_args::set_resource(&mut free, name, amount)?;
     }
 
     let info = Json("{}".into());

@@ -1,7 +1,7 @@
 //! Parses specs and claims from script arguments, for example
 //! `queue=etl priority=-1 ops=exec,exec@5 depends=0:7:success+error`.
 
-use std::{error::Error, sync::Arc};
+use std::{error::Error, str::FromStr, sync::Arc};
 
 use raftq_types::{
     command::{Claim, ClaimTarget, Free, ReleaseCause},
@@ -18,6 +18,18 @@ use serde::{
 };
 
 pub type ParseResult<T> = Result<T, Box<dyn Error>>;
+pub type ScriptArgs<'a> = goldenscript::ArgumentConsumer<'a>;
+
+pub trait ParseKey {
+    /// Removes the argument `key=VALUE`, and parses its value.
+    fn parse_key<T: FromStr<Err: Error + 'static>>(&mut self, key: &str) -> ParseResult<Option<T>>;
+}
+
+impl ParseKey for ScriptArgs<'_> {
+    fn parse_key<T: FromStr<Err: Error + 'static>>(&mut self, key: &str) -> ParseResult<Option<T>> {
+        Ok(self.take_key(key).map(str::parse).transpose()?)
+    }
+}
 
 /// Parses a job spec.
 pub fn spec(words: &[String]) -> ParseResult<Spec> {
