@@ -123,8 +123,7 @@ impl History {
     /// Returns a strictly increasing timestamp in µs since the history began.
     pub fn now(&self) -> u64 {
         let passed = self.begun.elapsed().as_micros() as u64;
-        let newest =
-            self.newest.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |newest| Some(passed.max(newest + 1)));
+        let newest = self.newest.try_update(Ordering::SeqCst, Ordering::SeqCst, |newest| Some(passed.max(newest + 1)));
         newest.map_or(passed, |newest| passed.max(newest + 1))
     }
 

@@ -259,8 +259,8 @@ fn add_rejection_hint(error: &ClientError, rejection: &ErrorBody) -> String {
         Some(ErrorCode::Internal) => format!("{error}; see the node's log for details"),
         Some(ErrorCode::TlsRequired) => format!("{error}, and specify the CA of the nodes with --ca or RAFTQ_CA"),
         Some(ErrorCode::Drained) => {
-            let by = detail("by").map(|user| format!(" by {user}")).unwrap_or_default();
-            let reason = detail("reason").map(|reason| format!(": {reason}")).unwrap_or_default();
+            let by = detail("by").map_or_default(|user| format!(" by {user}"));
+            let reason = detail("reason").map_or_default(|reason| format!(": {reason}"));
             format!("submissions are closed (drained{by}{reason}); reopen them with `raftq drain off`")
         }
         Some(ErrorCode::NoSpace) => format!("{error} (docs/operations/runbooks.md, `A disk is full`)"),

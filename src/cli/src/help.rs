@@ -97,7 +97,7 @@ pub fn abridge(command: Command) -> Command {
     if !command.get_arguments().any(|flag| matches!(flag.get_long(), Some("shell" | "by-priority"))) {
         return command.mut_subcommands(abridge);
     }
-    let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    let notes = command.get_after_help().map_or_default(ToString::to_string);
     let examples: Vec<&str> = notes.lines().filter(|line| line.starts_with("  ")).take(ABRIDGED_EXAMPLES_MAX).collect();
     let notes = format!("Examples:\n{}\n\nUse --help to see all flags and their defaults.", examples.join("\n"));
 
@@ -110,7 +110,7 @@ pub fn abridge(command: Command) -> Command {
 /// Hides an uncommon flag, and shortens the description of a common flag.
 fn abridge_flag(flag: Arg) -> Arg {
     if flag.get_help_heading().is_some_and(|heading| COMMON_HEADINGS.contains(&heading)) {
-        let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = flag.get_help().map_or_default(ToString::to_string);
         let end = [". ", " [default: "].iter().filter_map(|mark| help.find(mark)).min().unwrap_or(help.len());
         return flag.help(help[..end].to_owned());
     }

@@ -10,7 +10,7 @@ use crate::{Client, ClientError, Options, TIMEOUT_DEFAULT};
 
 const SERVERS_DEFAULT: &str = "127.0.0.1:7401,127.0.0.1:7402,127.0.0.1:7403";
 /// Practically unlimited, but small enough that adding the timeout to an instant cannot overflow.
-const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 
 /// Builds a [`Client`]. An option that you don't set comes from the environment.
 #[derive(Clone, Default)]

@@ -88,7 +88,7 @@ impl SecurityConfig {
         let uri = Uri::try_from(format!("http://{node}/")).map_err(io::Error::other)?;
         let wire = Box::new(self.connector().call(uri).await?.into_inner());
         let header = |token: Arc<Secret>| format!("authorization: Bearer {}\r\nraftq-forward: 0\r\n", token.reveal());
-        Ok(NodeConnection { wire, node: node.to_owned(), headers: self.token().map(header).unwrap_or_default().into() })
+        Ok(NodeConnection { wire, node: node.to_owned(), headers: self.token().map_or_default(header).into() })
     }
 
     /// Returns the prefix for `host:port` that makes another client use TLS if this one does.

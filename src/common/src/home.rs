@@ -41,7 +41,7 @@ mod tests {
     #[test]
     fn home_is_expanded_or_rejected() {
         let expand =
-            |path: &str, home: &str| expand_with_home(Path::new(path), Some(home.into()).filter(|_| !home.is_empty()));
+            |path: &str, home: &str| expand_with_home(Path::new(path), (!home.is_empty()).then(|| home.into()));
         for (path, expanded) in [
             ("~", "/home/ann"),
             ("~/raftq", "/home/ann/raftq"),

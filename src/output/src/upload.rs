@@ -136,7 +136,7 @@ impl OutputStore {
 
 #[cfg(test)]
 mod tests {
-    use std::{cell::Cell, convert::Infallible};
+    use std::cell::Cell;
 
     use raftq_types::ids::{JobId, LeaseId};
     use tempfile::TempDir;
@@ -161,7 +161,7 @@ mod tests {
             count.set(count.get() + 1);
             // Every third response is lost, so the sender keeps its previous offset.
             let next_offset = receiver.store_upload(&upload, ChunkOrigin::Worker).unwrap();
-            Ok::<_, Infallible>(if count.get() % 3 == 0 { upload.from } else { next_offset })
+            Ok::<_, !>(if count.get() % 3 == 0 { upload.from } else { next_offset })
         };
 
         let sent = sender.send((attempt, true), &mut next, |upload| async { deliver(&first, upload) }).await;

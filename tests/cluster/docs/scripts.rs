@@ -56,7 +56,7 @@ fn no_drill_because() -> Option<&'static str> {
 
 fn namespaces() -> String {
     let listed = Command::new("ip").args(["netns", "list"]).output();
-    listed.map(|listed| String::from_utf8_lossy(&listed.stdout).into_owned()).unwrap_or_default()
+    listed.map_or_default(|listed| String::from_utf8_lossy(&listed.stdout).into_owned())
 }
 
 /// Starts the script in its own process group, so that all of its processes can be killed together.

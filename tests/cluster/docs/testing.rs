@@ -16,7 +16,7 @@ impl Kind for Remind {
     type Output = String;
 }
 
-const THREE_DAYS: Duration = Duration::from_secs(3 * 86_400);
+const THREE_DAYS: Duration = Duration::from_hours(72);
 
 fn new_worker(client: Client) -> Worker {
     Worker::new(client).handle(async |job: Remind, task| {

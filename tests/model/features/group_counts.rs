@@ -93,7 +93,7 @@ fn check_counts(replica: &Replica) {
 
 fn counts(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {
     let summary = replica.state.group(&replica.rows, group, |queue| queues.contains(&queue));
-    summary.map(|summary| summary.counts).unwrap_or_default()
+    summary.map_or_default(|summary| summary.counts)
 }
 
 fn scan(replica: &Replica, group: &str, queues: &[&str]) -> GroupCounts {

@@ -170,7 +170,7 @@ mod tests {
     use crate::{BulkRequest, ClaimRequest, LeasesRequest, ScheduleRequest, Spec, SubmitRequest, WorkerRequest};
 
     fn refused<T: DeserializeOwned>(text: &str) -> String {
-        decode::<T>(text.as_bytes()).err().map(|refusal| refusal.to_string()).unwrap_or_default()
+        decode::<T>(text.as_bytes()).err().map_or_default(|refusal| refusal.to_string())
     }
 
     #[test]

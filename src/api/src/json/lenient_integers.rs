@@ -5,7 +5,7 @@
 //! deserializer, which looks at the number's value and delegates everything else to serde_json. User-supplied JSON
 //! (args, meta, results) is preserved as written.
 
-use std::{convert::Infallible, fmt};
+use std::fmt;
 
 use serde::{
     Deserialize, Deserializer,
@@ -61,7 +61,7 @@ impl<'de> LenientIntegers<'de> {
 struct RejectingVisitor<'a>(&'a dyn Expected);
 
 impl Visitor<'_> for RejectingVisitor<'_> {
-    type Value = Infallible;
+    type Value = !;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         Expected::fmt(self.0, f)

@@ -37,7 +37,7 @@ pub fn short_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> R
 
 pub fn short_list_or_absent<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Vec<T>, D::Error> {
     let field: Option<BoundedList<T>> = Deserialize::deserialize(field)?;
-    Ok(field.map(|BoundedList(list)| list).unwrap_or_default())
+    Ok(field.map_or_default(|BoundedList(list)| list))
 }
 
 pub fn short_list_of_objects<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Vec<T>, D::Error> {

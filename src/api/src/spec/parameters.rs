@@ -69,7 +69,7 @@ pub(super) fn check_edit(old: &Spec, new: &Spec, patched: Option<&RawValue>) -> 
 
     let old_row = read_row(&old_params.0);
     let new_row = read_row(&new_params.0);
-    let stated = patched.map(|patched| read_row(patched.get())).unwrap_or_default();
+    let stated = patched.map_or_default(|patched| read_row(patched.get()));
     // A text that the edit leaves alone, such as a directory, must not stand in for a value that the command has lost.
     let removed = old_work.texts_without(&new_work);
     let added = new_work.texts_without(&old_work);

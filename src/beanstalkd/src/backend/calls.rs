@@ -11,7 +11,7 @@ use super::{Backend, error::BackendResult};
 use crate::session::reservations::Reservation;
 
 /// The longest delay or pause that the cluster accepts: ten years.
-pub const DELAY_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
+pub const DELAY_MAX: Duration = Duration::from_hours(10 * 366 * 24);
 /// The default and maximum values of the cluster's limit on live jobs.
 const LIVE_JOBS_DEFAULT: u64 = 1_000_000;
 const LIVE_JOBS_MAX: u64 = 1_000_000_000;

@@ -130,7 +130,7 @@ impl Session {
         let delay = Duration::from_secs(put.delay_s.into());
         let delay_ms = delay.min(calls::DELAY_MAX).as_millis() as u64;
         let meta = JobMeta {
-            ttr: Some(put.ttr_s).filter(|_| ttr > LEASE_MAX),
+            ttr: (ttr > LEASE_MAX).then_some(put.ttr_s),
             delay: Some(put.delay_s).filter(|delay| *delay > 0),
         };
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 /// How long before a reservation expires its holder receives `DEADLINE_SOON`.
 pub const DEADLINE_SOON_MARGIN: Duration = Duration::from_secs(1);
 /// The longest lease that the cluster grants.
-pub const LEASE_MAX: Duration = Duration::from_secs(86_400);
+pub const LEASE_MAX: Duration = Duration::from_hours(24);
 
 pub type SessionId = u64;
 

@@ -69,7 +69,7 @@ fn render_man_page(man: &Man, command: &Command) -> Vec<u8> {
     let usage = command.clone().render_usage().to_string();
     preformatted(&mut text, usage.trim_start_matches("Usage:").trim_start());
     text.control("SH", ["DESCRIPTION"]);
-    text.text([roman(command.get_about().map(ToString::to_string).unwrap_or_default())]);
+    text.text([roman(command.get_about().map_or_default(ToString::to_string))]);
     text.to_writer(&mut page).expect("memory can be written to");
 
     man.render_options_section(&mut page).expect("memory can be written to");

@@ -268,7 +268,7 @@ fn report_joined_node(output: Console, joined: &JoinedNode) -> CliResult {
         output.note(&rotation_advice(old));
     }
 
-    let replaced = joined.replaced.map(|old| format!(", replacing node {old}")).unwrap_or_default();
+    let replaced = joined.replaced.map_or_default(|old| format!(", replacing node {old}"));
     output.outcome(&format!("Joined the cluster as node {}{replaced}.", joined.id), &json!(joined))?;
     Ok(ExitKind::Ok)
 }
@@ -281,7 +281,7 @@ async fn join_as_worker(output: Console, cluster: &Cluster, service: &Service<'_
     let token = token.filter(|_| CaFingerprint::all_in(&ca.unwrap_or_default()).contains(&cluster.ca));
     let is_clone = owner.run(|| Ok(JoinRecord::read(&credentials)))?.is_some_and(|join| join.is_from_other_machine());
 
-    let queues = cluster.client.endpoint(ShowAuth).send().await?.you.map(|you| you.queues).unwrap_or_default();
+    let queues = cluster.client.endpoint(ShowAuth).send().await?.you.map_or_default(|you| you.queues);
     let reusable = match token.filter(|_| !is_clone) {
         Some(token) => check_stored_token(cluster, token, &queues).await?,
         None => None,

@@ -305,7 +305,7 @@ fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let is_known = |name: &String| known.contains(&name.to_lowercase().as_str()) || is_non_node_variable(name);
     let unknown = names.filter_map(name).filter(|name| !is_known(name)).map(|name| {
         let suggestion = near(&name.to_lowercase(), &known).map(|near| near.replace('`', "").to_uppercase());
-        let suggestion = suggestion.map(|suggestion| format!("; did you mean RAFTQ_{suggestion}?")).unwrap_or_default();
+        let suggestion = suggestion.map_or_default(|suggestion| format!("; did you mean RAFTQ_{suggestion}?"));
         format!("unknown variable RAFTQ_{name} has no effect{suggestion}")
     });
     unknown.collect()

@@ -76,7 +76,7 @@ impl AttemptPrinter {
 
     /// Flushes the buffered output and returns the number of missing bytes in each stream.
     pub fn finish(mut self, context: &CliContext) -> Result<[u64; 2], CliError> {
-        let buffered = self.control_lines.take().map(ControlLineFilter::flush).unwrap_or_default();
+        let buffered = self.control_lines.take().map_or_default(ControlLineFilter::flush);
         let mut last = self.matching[0].filter(&buffered);
         last.extend(self.matching[0].flush());
         context.output.command_stdout(&last)?;

@@ -70,7 +70,7 @@ impl Samples {
 }
 
 /// The window length for open-ended runs, which stop on a signal or a request timeout.
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 impl MeasurementWindow {
     /// Creates a window that starts at `from`. A `length` of `None` measures until the run stops.

@@ -61,7 +61,7 @@ fn group_row(
     row.extend([
         Cell::count(group.blocks, Style::Held),
         name.map_or_else(|| group.example.to_string(), |name| format!("{} {name}", group.example)).into(),
-        example.map(|job| job_text::params(job).unwrap_or_else(|| title(job))).unwrap_or_default().into(),
+        example.map_or_default(|job| job_text::params(job).unwrap_or_else(|| title(job))).into(),
         cause(group).into(),
         Cell::new(relative_time(group.last_at, render_context.now), Style::Dim),
     ]);

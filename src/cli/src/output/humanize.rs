@@ -27,7 +27,7 @@ pub fn words(name: &str) -> String {
     let spell = |word: &str| if ACRONYMS.contains(&word) { word.to_uppercase() } else { word.to_owned() };
     let text = name.split(['_', '.', ' ']).map(spell).collect::<Vec<_>>().join(" ");
     let mut letters = text.chars();
-    letters.next().map(|first| first.to_uppercase().chain(letters).collect()).unwrap_or_default()
+    letters.next().map_or_default(|first| first.to_uppercase().chain(letters).collect())
 }
 
 /// Formats the value of the field `name`.

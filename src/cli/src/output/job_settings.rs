@@ -46,7 +46,7 @@ fn format_setting(name: &str, value: &Value) -> String {
             let deadlines = value.as_array().into_iter().flatten();
             deadlines.map(|deadline| humanize::value(name, deadline)).collect::<Vec<_>>().join(", ")
         }
-        "grace_s" => value.as_f64().map(format_seconds).unwrap_or_default(),
+        "grace_s" => value.as_f64().map_or_default(format_seconds),
         _ => humanize::value(name, value),
     }
 }

@@ -18,7 +18,7 @@ const INLINE_WIDTH_MAX: usize = 60;
 /// `width`, because the index is what distinguishes the jobs.
 pub fn indexed_name(job: &JobRecord, width: usize) -> Option<String> {
     let index = format!("[{}]", job.index?);
-    let name = job.name.as_ref().or(job.groups.first()).map(|name| sanitize_line(name)).unwrap_or_default();
+    let name = job.name.as_ref().or(job.groups.first()).map_or_default(|name| sanitize_line(name));
     Some(truncate_to_width(&name, width.saturating_sub(index.width())) + &index)
 }
 

@@ -60,7 +60,7 @@ const REMOVED: &[(&str, Spelling, &str)] = &[
 
 /// Returns the message for a command line that clap rejected because of a removed spelling.
 pub fn replacement_hint(error: &clap::Error, words: &[OsString]) -> Option<String> {
-    let context = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let context = |kind| error.get(kind).map_or_default(ToString::to_string);
     let subcommand = context(ContextKind::InvalidSubcommand);
     let value = context(ContextKind::InvalidValue);
     // clap appends the name of a known flag's value.

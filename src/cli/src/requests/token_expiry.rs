@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use crate::{output::Console, parse::units};
 
 /// A worker runs for months, so the reminder repeats to stay visible in recent logs.
-const REPEAT_INTERVAL: Duration = Duration::from_secs(86_400);
+const REPEAT_INTERVAL: Duration = Duration::from_hours(24);
 
 #[derive(Debug, Default)]
 pub struct ExpiryWarning {

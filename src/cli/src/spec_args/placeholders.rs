@@ -175,10 +175,7 @@ pub fn suggestion(name: &str, known: &[String]) -> String {
     }
     let respelled = known.iter().find(|known| letters(known) == wanted).map(|known| format!("`{known}`"));
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
-    respelled
-        .or_else(|| near(name, &known))
-        .map(|suggestion| format!("; did you mean {suggestion}?"))
-        .unwrap_or_default()
+    respelled.or_else(|| near(name, &known)).map_or_default(|suggestion| format!("; did you mean {suggestion}?"))
 }
 
 /// Returns the offset of each opening brace, and the text up to the next closing brace.

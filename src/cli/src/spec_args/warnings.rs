@@ -88,7 +88,7 @@ impl References {
                 fields: Some(Field::join(&[Field::Id, Field::Status])),
                 ..JobListQuery::default()
             };
-            let jobs = context.read_job_page::<JobJson>(&query).await.map(|page| page.jobs).unwrap_or_default();
+            let jobs = context.read_job_page::<JobJson>(&query).await.map_or_default(|page| page.jobs);
             remarks.extend(jobs.iter().filter_map(|job| dependency_warning(job, *awaited.get(&job.id())?)));
         }
 

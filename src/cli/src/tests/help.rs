@@ -81,7 +81,7 @@ fn describe_submit_flags_every_flag_has_a_heading() {
 #[test]
 fn parse_examples_every_command_has_a_valid_example() {
     for (path, command) in all_commands() {
-        let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let notes = command.get_after_help().map_or_default(ToString::to_string);
         let examples: Vec<&str> = notes.lines().filter_map(|line| line.strip_prefix("  ")).collect();
         assert!(!examples.is_empty(), "{path} has no example");
         for example in examples {

@@ -23,7 +23,7 @@ pub fn describe_delay(job: &JobJson, at: u64) -> String {
     match job.state() {
         Some(JobState::Scheduled) => format!("job {id} is scheduled for {at}"),
         Some(JobState::Retrying) => {
-            let error = job.error_line.as_ref().map(|line| format!(": {line}")).unwrap_or_default();
+            let error = job.error_line.as_ref().map_or_default(|line| format!(": {line}"));
             format!("job {id} is retrying at {at}{error}")
         }
         _ => format!("job {id} is waiting until {at}"),
@@ -46,10 +46,9 @@ fn describe_with_state(job: &JobJson, state: &str) -> String {
         return format!("{subject} cannot run until its dependency is repaired");
     }
 
-    let reason =
-        failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let reason = failure_reason(job).filter(|_| !job.succeeded()).map_or_default(|reason| format!(" ({reason})"));
     let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
-    let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+    let error = error.map_or_default(|error| format!(": {error}"));
     match job.known_suspension() {
         Some(Suspension::OnHold) => format!("{subject} is on hold; see `raftq show {id}`, then `raftq unhold {id}`"),
         Some(Suspension::Unschedulable) => format!("{subject} is too large for every worker; see `raftq why {id}`"),
@@ -86,7 +85,7 @@ pub fn describe_failure(job: &JobJson) -> String {
     let Some(last) = job.error_line.as_deref().map(str::trim).filter(|line| !job_json::is_signal_report(line)) else {
         return describe_outcome(job);
     };
-    let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let reason = failure_reason(job).map_or_default(|reason| format!(" ({reason})"));
     let id = job.id();
     let last = format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX);
     let ended = if job.status == JobStatus::Canceled { "was canceled" } else { "has failed" };

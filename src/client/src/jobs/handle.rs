@@ -49,7 +49,7 @@ pub enum WaitError {
 
 /// Describes a job that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("job {id} did not succeed ({}){}", .state.label(), .summary.as_ref().or(.error.as_ref()).or(.reason.as_ref()).map(|cause| format!(": {cause}")).unwrap_or_default())]
+#[error("job {id} did not succeed ({}){}", .state.label(), .summary.as_ref().or(.error.as_ref()).or(.reason.as_ref()).map_or_default(|cause| format!(": {cause}")))]
 #[non_exhaustive]
 pub struct JobFailure {
     pub id: JobId,

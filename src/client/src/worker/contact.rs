@@ -1,6 +1,6 @@
 //! Reports a lasting loss of contact with the cluster, which the worker otherwise outlasts with warnings only.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use tokio::time::sleep;
 
@@ -10,7 +10,7 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(10);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// Logs one error for each outage that lasts for `timeout`, and then the recovery.
-pub(super) async fn watch(client: &Client, timeout: Duration) -> Infallible {
+pub(super) async fn watch(client: &Client, timeout: Duration) -> ! {
     let interval = (timeout / 4).clamp(CHECK_INTERVAL_MIN, CHECK_INTERVAL_MAX);
     loop {
         sleep(interval).await;

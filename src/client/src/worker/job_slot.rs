@@ -3,7 +3,7 @@
 //! A slot consists of two permits, because an open offer holds the claim permits of all free slots. A lender therefore
 //! continues as soon as it has a handler permit, and a surplus job that the offer then delivers returns to the cluster.
 
-use std::{convert::Infallible, future::pending, sync::Arc};
+use std::{future::pending, sync::Arc};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -24,7 +24,7 @@ impl JobSlot {
     }
 
     /// Lends the slot and takes one back whenever the workflow asks for that.
-    pub async fn serve(&mut self, session: &Session, workflow: &Workflow) -> Infallible {
+    pub async fn serve(&mut self, session: &Session, workflow: &Workflow) -> ! {
         workflow.wait_for_loan().await;
         loop {
             Box::pin(self.lend_until_next_loan(session, workflow)).await;
@@ -53,12 +53,12 @@ impl JobSlot {
         };
         let reduce_claims = async {
             *claim = Some(acquire(&session.slots).await);
-            pending::<Infallible>().await
+            pending::<!>().await;
         };
 
         tokio::select! {
             () = run => {}
-            never = reduce_claims => match never {},
+            never = reduce_claims => never,
         }
     }
 }

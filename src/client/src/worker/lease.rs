@@ -21,7 +21,7 @@ const RENEWAL_INTERVAL_MAX: Duration = Duration::from_secs(20);
 const RETRY_PAUSE_FIRST: Duration = Duration::from_millis(15);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(400);
 /// How long the cluster remembers an idempotency key. A call that takes longer continues under a new key.
-const KEY_LIFETIME: Duration = Duration::from_secs(15 * 60);
+const KEY_LIFETIME: Duration = Duration::from_mins(15);
 
 /// The exclusive right to run one job. A lease has one call in flight at a time, so its calls arrive in order.
 pub(super) struct Lease {

@@ -54,7 +54,7 @@ const SLOTS_DEFAULT: u32 = 10;
 const GRACE_PERIOD_DEFAULT: Duration = Duration::from_secs(5);
 const PENDING_WORK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 /// Practically unlimited, but small enough that adding the timeout to an instant cannot overflow.
-const PENDING_WORK_TIMEOUT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const PENDING_WORK_TIMEOUT_MAX: Duration = Duration::from_hours(365 * 24);
 const CONTACT_TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
 const HISTORY_CACHE_BYTES_DEFAULT: usize = 64 << 20;
 

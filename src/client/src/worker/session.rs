@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     ffi::CStr,
     sync::{Arc, Mutex, MutexGuard},
     time::Duration,
@@ -120,10 +119,10 @@ impl Session {
         let result = tokio::select! {
             result = self.work() => Some(result),
             () = self.stuck_handlers.exit_due(self.exit_when_stuck) => None,
-            never = self.interrupt_after_grace_period() => match never {},
-            never = stops::watch(&self) => match never {},
-            never = contact::watch(&self.client, self.contact_timeout) => match never {},
-            never = self.stay_registered() => match never {},
+            never = self.interrupt_after_grace_period() => never,
+            never = stops::watch(&self) => never,
+            never = contact::watch(&self.client, self.contact_timeout) => never,
+            never = self.stay_registered() => never,
         };
         self.unregister().await;
         result.unwrap_or_else(|| stuck::exit_process())
@@ -161,7 +160,7 @@ impl Session {
         result
     }
 
-    async fn interrupt_after_grace_period(&self) -> Infallible {
+    async fn interrupt_after_grace_period(&self) -> ! {
         self.stopping.cancelled().await;
         sleep(self.grace_period).await;
         self.interrupting.cancel();
@@ -169,7 +168,7 @@ impl Session {
     }
 
     /// Lists the worker in `raftq workers`. Claims work without a registration, so errors are only logged.
-    async fn stay_registered(&self) -> Infallible {
+    async fn stay_registered(&self) -> ! {
         let mut registration = WorkerRequest {
             kind: Some("rust".into()),
             host: Some(self.claim.worker.host.to_string()),

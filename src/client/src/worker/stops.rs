@@ -1,6 +1,6 @@
 //! Watches for the cluster's stop requests, so that the length of a lease does not delay a cancellation.
 
-use std::{collections::HashMap, convert::Infallible, time::Duration};
+use std::{collections::HashMap, time::Duration};
 
 use raftq_api::{
     JobId, LeaseId, StopCause, StopListResponse,
@@ -40,7 +40,7 @@ impl StopRequest {
 }
 
 /// Keeps [`Session::stops`] current while the worker holds jobs.
-pub(super) async fn watch(session: &Session) -> Infallible {
+pub(super) async fn watch(session: &Session) -> ! {
     let mut version = 0;
     let mut pause = ERROR_PAUSE_FIRST;
     loop {

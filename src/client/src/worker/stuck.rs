@@ -1,6 +1,6 @@
 //! Tracks the handlers that were told to stop but keep their slots, and ends the process if the application asked for that.
 
-use std::{convert::Infallible, future::pending, time::Duration};
+use std::{future::pending, time::Duration};
 
 use raftq_api::{JobId, LeaseId};
 use serde::Serialize;
@@ -49,7 +49,7 @@ impl StuckHandlers {
     }
 
     /// Counts a handler as stuck until this future is dropped.
-    pub async fn track(&self, job: JobId, lease: LeaseId, runtime: &Handle) -> Infallible {
+    pub async fn track(&self, job: JobId, lease: LeaseId, runtime: &Handle) -> ! {
         tracing::error!(job = job.0, "cannot stop the job's handler, so its slot takes no jobs until it returns");
         self.handlers.send_modify(|handlers| handlers.push(StuckHandler { lease, job, slots: 1 }));
         let entry = Entry { list: self, lease };

@@ -20,7 +20,7 @@ pub(super) fn type_name<E>() -> Option<Box<str>> {
 
 /// Returns `Type: message`, followed by the root cause unless the message already has it.
 pub(super) fn summarize(error_type: Option<&str>, error: &dyn Error) -> Box<str> {
-    let mut summary = error_type.map(|name| format!("{name}: ")).unwrap_or_default() + &error.to_string();
+    let mut summary = error_type.map_or_default(|name| format!("{name}: ")) + &error.to_string();
     let root_cause = std::iter::successors(error.source(), |&error| error.source()).last().map(ToString::to_string);
     if let Some(cause) = root_cause.filter(|cause| !summary.contains(cause.as_str())) {
         summary += &format!(" (caused by {cause})");

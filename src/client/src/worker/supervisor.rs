@@ -1,7 +1,6 @@
 //! Runs one handler, and decides when to interrupt it and when to stop waiting for it.
 
 use std::{
-    convert::Infallible,
     future::{pending, poll_fn},
     sync::Arc,
     task::Poll,
@@ -96,12 +95,12 @@ impl Supervisor {
         tokio::select! {
             biased;
             outcome = handler => Ok(outcome),
-            never = self.relay_stop_requests() => match never {},
-            never = self.task.workflow().run_timers() => match never {},
-            never = workflow::follow_waits(&self.session, &self.task) => match never {},
-            never = slot.serve(&self.session, self.task.workflow()) => match never {},
-            never = self.enforce_time_limit() => match never {},
-            never = self.report_if_stuck() => match never {},
+            never = self.relay_stop_requests() => never,
+            never = self.task.workflow().run_timers() => never,
+            never = workflow::follow_waits(&self.session, &self.task) => never,
+            never = slot.serve(&self.session, self.task.workflow()) => never,
+            never = self.enforce_time_limit() => never,
+            never = self.report_if_stuck() => never,
             // A handler that still runs must not be released, so its lease is left to expire.
             () = outlasts_shutdown => Err(LeaseError::Abandoned),
         }
@@ -177,7 +176,7 @@ impl Supervisor {
 
     /// The limit counts from the handler's start, or from when the run learned that a wait has opened or ended. It has
     /// therefore also expired in the cluster when the touch arrives.
-    async fn enforce_time_limit(&self) -> Infallible {
+    async fn enforce_time_limit(&self) -> ! {
         if let Some(limit) = self.task.time_limit() {
             let mut start = self.started_at;
             while timeout_at(start + limit, self.task.workflow().wait_for_time_limit_restart()).await.is_ok() {
@@ -189,7 +188,7 @@ impl Supervisor {
         pending().await
     }
 
-    async fn relay_stop_requests(&self) -> Infallible {
+    async fn relay_stop_requests(&self) -> ! {
         let mut stops = self.session.stops.subscribe();
         let key = (self.task.id(), self.task.lease());
         let mut known = None;
@@ -223,7 +222,7 @@ impl Supervisor {
         self.overdue.notify_one();
     }
 
-    async fn report_if_stuck(&self) -> Infallible {
+    async fn report_if_stuck(&self) -> ! {
         self.overdue.notified().await;
         let report = async {
             sleep(STUCK_AFTER_GRACE).await;

@@ -21,7 +21,7 @@ use super::{
     peer_names::{self, PeerNamePattern},
 };
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 /// Long enough that a cluster can run for its lifetime without rotating its CAs.
 const CA_LIFETIME: Duration = Duration::from_secs(3650 * DAY.as_secs());
 /// Browsers reject certificates that are valid for much longer.

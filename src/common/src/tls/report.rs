@@ -9,7 +9,7 @@ use super::{mode::PortTlsMode, node::TlsPorts, port::TlsPort};
 /// Nodes that use plaintext are contacted again every ten seconds, so this long without one means that none remain.
 pub const PEER_PLAINTEXT_WINDOW: Duration = Duration::from_secs(20);
 /// Scripts that run every hour should be noticed.
-pub const CLIENT_PLAINTEXT_WINDOW: Duration = Duration::from_secs(3_660);
+pub const CLIENT_PLAINTEXT_WINDOW: Duration = Duration::from_mins(61);
 
 /// The layout is part of the peer protocol.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -304,7 +304,7 @@ fn reload_uses_new_files_once_they_match() {
     }
     reloader.reload_if_changed(now());
     assert!(!ports.has_reload_failed());
-    assert!(in_use() != before);
+    assert_ne!(in_use(), before);
 
     // A partial copy that never completes.
     let before = in_use();

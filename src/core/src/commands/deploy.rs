@@ -198,7 +198,7 @@ fn plan_declared_limit(
 
 /// Sets what the application declares, and removes what it declared before. Any other setting is an operator's.
 fn limit_change(context: &ApplyContext, name: &str, new: DeclaredLimit) -> LimitChange {
-    let old = context.state.owners.of_limit(name).map(|owner| owner.declared).unwrap_or_default();
+    let old = context.state.owners.of_limit(name).map_or_default(|owner| owner.declared);
     LimitChange {
         max: (new.max.is_some() || old.max.is_some()).then_some(new.max),
         rate: (new.rate.is_some() || old.rate.is_some()).then_some(new.rate),

@@ -120,8 +120,7 @@ fn build_record(
     // A restart ends the failure streak, but a GPU stays suspected for as long as the worker lists it.
     let same_instance = registered.filter(|_| !is_new_instance(registered, registration));
     let failure_streak = same_instance.and_then(|registered| registered.more.failure_streak.clone());
-    let mut suspected_devices =
-        registered.map(|registered| registered.more.suspected_devices.clone()).unwrap_or_default();
+    let mut suspected_devices = registered.map_or_default(|registered| registered.more.suspected_devices.clone());
     suspected_devices.retain(|gpu, _| gpu_ids.contains(gpu));
 
     let queues = queues_in_scope(context, queues);

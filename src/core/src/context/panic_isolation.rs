@@ -59,7 +59,7 @@ impl State {
             Command::Tick { .. } => "tick",
             command => permissions::command_name(command),
         };
-        let job = job.map(|id| format!(", at job {id}")).unwrap_or_default();
+        let job = job.map_or_default(|id| format!(", at job {id}"));
         format!("request {requests} of {}, by {:?} ({verb}{job})", entry.requests.len(), request.principal)
     }
 

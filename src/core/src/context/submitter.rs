@@ -56,8 +56,7 @@ impl ApplyContext<'_> {
 
     /// Like [`Self::with_permissions_of`], for the submitter of job `id`.
     pub fn with_submitter_of<T>(&mut self, id: JobId, work: impl FnOnce(&mut Self) -> T) -> T {
-        let (user, token) =
-            self.spec(id).map(|spec| (spec.submitted_by.clone(), spec.token.clone())).unwrap_or_default();
+        let (user, token) = self.spec(id).map_or_default(|spec| (spec.submitted_by.clone(), spec.token.clone()));
         self.with_permissions_of(user.as_deref(), token.as_ref(), work)
     }
 

@@ -18,7 +18,7 @@ use crate::{
 
 /// Returns the stored lineage of a job that starts its chain.
 pub fn read(rows: &dyn RowReader, id: JobId) -> Lineage {
-    rows.read(workflow::lineage_key(id)).map(|lineage| *lineage).unwrap_or_default()
+    rows.read(workflow::lineage_key(id)).map_or_default(|lineage| *lineage)
 }
 
 /// Returns up to `limit` jobs that this keyed job has submitted, at any depth, and that would leave with it.
@@ -87,7 +87,7 @@ impl State {
         if !self.rules().descendants_follow_parents {
             return Lineage::default();
         }
-        self.changes.read(rows, workflow::lineage_key(id)).map(|lineage| *lineage).unwrap_or_default()
+        self.changes.read(rows, workflow::lineage_key(id)).map_or_default(|lineage| *lineage)
     }
 
     /// Returns the lineage of the jobs that `parent` submits.

@@ -122,7 +122,7 @@ impl State {
     /// `sender` is the running job that submits the table. A run of a schedule has its own batch.
     pub fn table_batch(&self, rows: &dyn RowReader, group: &Arc<str>, user: &str, sender: Option<JobId>) -> TableBatch {
         let owner: Arc<str> = self.batch_owner(Some(user)).into();
-        let mut lineage = sender.map(|id| self.lineage_of_children(rows, id)).unwrap_or_default();
+        let mut lineage = sender.map_or_default(|id| self.lineage_of_children(rows, id));
         if sender.and_then(|id| self.job(id)).is_none_or(|job| job.lease().is_none()) {
             lineage.owner = None;
         }

@@ -222,7 +222,7 @@ impl Batch {
     }
 
     pub fn legacy_ends(&self) -> Ends {
-        self.legacy.map(|legacy| legacy.ends).unwrap_or_default()
+        self.legacy.map_or_default(|legacy| legacy.ends)
     }
 }
 

@@ -62,7 +62,7 @@ impl State {
 
     /// Returns the job that a claim from queues would receive now, unless it made a reservation first.
     pub(crate) fn next_job_for(&self, claim: &Claim) -> Option<JobId> {
-        let capacity = Some(Capacity::of_claim(claim)).filter(|_| !self.is_worker_paused(&claim.worker))?;
+        let capacity = (!self.is_worker_paused(&claim.worker)).then(|| Capacity::of_claim(claim))?;
         Search::new(self, claim, &capacity).next_job()
     }
 }

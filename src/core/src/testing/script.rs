@@ -390,7 +390,7 @@ impl Script {
             ..FinishReport::default()
         });
         let log_seq = args.parse_key("seq")?;
-        let log = args.take_key("log").map_or(Vec::new(), |lines| log(lines));
+        let log = args.take_key("log").map_or(Vec::new(), log);
 
         let action = match name {
             "start" => LeaseAction::Start { host: args.take_key("host").map(Into::into), pid: args.parse_key("pid")? },

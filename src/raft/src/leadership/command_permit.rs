@@ -27,7 +27,7 @@ use crate::{
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any leader term that cannot commit.
-pub(super) const DECISION_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
+pub(super) const DECISION_TIMEOUT: Duration = Duration::from_hours(365 * 24);
 
 impl NodeCore {
     pub fn command_permit(&self) -> Option<CommandPermit> {

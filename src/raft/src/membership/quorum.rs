@@ -45,7 +45,7 @@ impl NodeCore {
             let lists = [from, to].into_iter().filter(|voters| !is_majority(voters, answering));
             lists.flat_map(|voters| voters.difference(answering).copied()).collect()
         };
-        let waits_for = self.recently_responsive().map(|answering| lacking(&answering)).unwrap_or_default();
+        let waits_for = self.recently_responsive().map_or_default(|answering| lacking(&answering));
         Some(JointConfig { from: from.clone(), to: to.clone(), waits_for })
     }
 

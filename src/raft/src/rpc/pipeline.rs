@@ -156,7 +156,6 @@ mod tests {
         };
 
         let (near, far) = tokio::join!(exchange(near), exchange(far));
-        assert!(near.0 == frames);
-        assert!(far.0 == frames);
+        assert!(near.0 == frames && far.0 == frames, "the frames differ");
     }
 }

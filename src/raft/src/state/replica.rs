@@ -362,7 +362,7 @@ impl Replica {
     pub(crate) fn record_snapshot_bytes(&self, bytes: u64) {
         let subtract = |total: u64| Some(total.saturating_sub(bytes));
         // The closure always returns a value, so the update cannot fail.
-        _ = self.bytes_since_snapshot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
+        _ = self.bytes_since_snapshot.try_update(Ordering::Relaxed, Ordering::Relaxed, subtract);
     }
 
     /// The caller must not hold the state lock, because listeners can read the state.

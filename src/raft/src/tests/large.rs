@@ -48,7 +48,7 @@ async fn oversized_request_is_rejected_before_append() {
     let long = || request(Command::Submit { jobs: vec![Err(refusal.clone())], atomic: false });
     for node in [&leader, &follower] {
         let answer = node.propose_or_forward(long(), test_deadline()).await.unwrap().answer;
-        assert!(answer == CommandResponse::Submitted(vec![Err(refusal.clone())]));
+        assert_eq!(answer, CommandResponse::Submitted(vec![Err(refusal.clone())]));
     }
 
     cluster.shutdown().await;

@@ -165,7 +165,7 @@ impl TestCluster {
             id,
             data_dir: self.directory(id),
             api: format!("api{id}"),
-            peer: self.founders.get(id as usize - 1).map(|founder| founder.peer.clone()).unwrap_or_default(),
+            peer: self.founders.get(id as usize - 1).map_or_default(|founder| founder.peer.clone()),
             founders: self.founders.clone(),
             exposure: Exposure::default(),
             tls: TlsPorts::default(),

@@ -112,7 +112,7 @@ impl NodeCore {
     pub(crate) fn level_pin(&self) -> Option<LevelPin> {
         let membership = self.membership();
         let members: BTreeSet<u64> = membership.membership().nodes().map(|(&id, _)| id).collect();
-        let mut levels = self.own_leadership().map(|_| self.levels.borrow().clone()).unwrap_or_default();
+        let mut levels = self.own_leadership().map_or_default(|_| self.levels.borrow().clone());
         levels.retain(|id, _| members.contains(id));
         levels.insert(self.options.id, self.local_level());
         let holders = levels.iter().filter_map(|(&id, level)| Some((id, level.max?)));

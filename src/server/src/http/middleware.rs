@@ -4,7 +4,6 @@
 //! through the router, which is slower because it clones routes and boxes futures for each request.
 
 use std::{
-    convert::Infallible,
     net::IpAddr,
     panic::AssertUnwindSafe,
     sync::{
@@ -74,7 +73,7 @@ impl Middleware {
         &self,
         request: hyper::Request<Incoming>,
         mut caller: DisconnectWatcher,
-    ) -> impl Future<Output = Result<Response, Infallible>> + Send + use<> {
+    ) -> impl Future<Output = Result<Response, !>> + Send + use<> {
         let started_at = Instant::now();
         let http = Arc::clone(&self.http);
         let body_bytes = request.body().size_hint().lower();

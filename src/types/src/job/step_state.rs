@@ -231,7 +231,7 @@ impl Job {
     }
 
     pub fn run_facts(&self) -> RunFacts {
-        self.step_state().map(|state| state.run).unwrap_or_default()
+        self.step_state().map_or_default(|state| state.run)
     }
 
     /// Returns whether the job's worker understands a recall as a request to start no further step.

@@ -55,7 +55,7 @@ fn describe(refusal: &Refusal) -> String {
         }
         Refusal::Aborted => "another job in this atomic batch was rejected, so no job was submitted".to_owned(),
         Refusal::StaleLease { status, owner } => {
-            let lessee = owner.as_ref().map(|owner| format!(" and leased to {owner}")).unwrap_or_default();
+            let lessee = owner.as_ref().map_or_default(|owner| format!(" and leased to {owner}"));
             format!("the lease is no longer valid: the job {}{lessee}", predicate(*status))
         }
         Refusal::NotClaimed { status } => format!("the job has no lease: it {}; claim it first", predicate(*status)),
@@ -92,7 +92,7 @@ fn describe(refusal: &Refusal) -> String {
         Refusal::Denied(denial) => describe_denial(denial),
         // The web UI replaces the remedy with the name of its button.
         Refusal::Drained { by, reason, .. } => {
-            let reason = reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+            let reason = reason.as_ref().map_or_default(|reason| format!(": {reason}"));
             format!("submissions are closed (drained by {by}{reason}); wait for `raftq drain off`")
         }
         Refusal::WorkerAlive { worker, wait_ms, .. } => {
@@ -239,6 +239,14 @@ fn several_runs(group: &str) -> String {
     )
 }
 
+fn parent_undone(id: JobId) -> String {
+    format!(
+        "cannot retry the job: it is a part of workflow {id}, which has begun or finished its undos, so nothing would \
+         use or undo its work; see `raftq why {id}` to start the workflow over, or use `raftq rerun` to run this job \
+         on its own"
+    )
+}
+
 fn describe_state(cause: &StateCause) -> String {
     match cause {
         StateCause::IdempotencyKeyReused { name, number } => {
@@ -322,11 +330,7 @@ fn describe_state(cause: &StateCause) -> String {
             "cannot continue the workflow: step '{name}' was undone; use `raftq retry --from` with that step or an \
              earlier one, or `raftq rerun`"
         ),
-        StateCause::ParentUndone { id } => format!(
-            "cannot retry the job: it is a part of workflow {id}, which has begun or finished its undos, so nothing \
-             would use or undo its work; see `raftq why {id}` to start the workflow over, or use `raftq rerun` to run \
-             this job on its own"
-        ),
+        StateCause::ParentUndone { id } => parent_undone(*id),
         StateCause::NotDiverged => "cannot accept new code: the job has not diverged from its history".to_owned(),
         StateCause::KeyOfEntity { id } => format!(
             "workflow {id} receives signals under this unique key, and the conflict policy would start a second one; \

@@ -103,7 +103,7 @@ impl LeasedTasks {
     }
 
     pub fn take_updates(&self, lease: LeaseId) -> TaskUpdates {
-        self.handles.get(&lease).map(TaskHandle::take_updates).unwrap_or_default()
+        self.handles.get(&lease).map_or_default(TaskHandle::take_updates)
     }
 
     /// The process id of a command that has a process.

@@ -34,7 +34,7 @@ impl FrameHeader {
         };
         let mut head = [0; HEADER_BYTES];
         for (field_bytes, number) in
-            head.chunks_exact_mut(8).zip([self.run.job.0, self.run.lease.0, tag, offset, bytes])
+            head.as_chunks_mut::<8>().0.iter_mut().zip([self.run.job.0, self.run.lease.0, tag, offset, bytes])
         {
             field_bytes.copy_from_slice(&number.to_le_bytes());
         }
@@ -43,8 +43,7 @@ impl FrameHeader {
 
     /// Returns `None` if the header is invalid.
     pub fn decode(head: &[u8; HEADER_BYTES]) -> Option<Self> {
-        let mut numbers =
-            head.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("chunks of eight")));
+        let mut numbers = head.as_chunks::<8>().0.iter().map(|bytes| u64::from_le_bytes(*bytes));
         let mut next = || numbers.next().expect("the head has five numbers");
 
         let run = AttemptId { job: JobId(next()), lease: LeaseId(next()) };

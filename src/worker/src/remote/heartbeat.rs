@@ -68,7 +68,7 @@ pub struct OutputLoss {
 
 impl OutputLoss {
     /// How long a loss is reported, so that a metrics collector has time to see it.
-    const REPORT_DURATION: Duration = Duration::from_secs(15 * 60);
+    const REPORT_DURATION: Duration = Duration::from_mins(15);
 
     pub fn for_outputs(outputs: Option<&Arc<OutputStore>>) -> Self {
         Self { outputs: outputs.cloned(), last_loss: Cell::default() }

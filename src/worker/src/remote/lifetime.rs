@@ -70,7 +70,7 @@ impl Lifetime {
 
     /// Returns the jobs to interrupt now, each with the time that it has left.
     pub fn take_interruptions(&mut self, now: Instant) -> Vec<(LeaseId, Duration)> {
-        let left = self.ends_at.map(|at| at.saturating_duration_since(now)).unwrap_or_default();
+        let left = self.ends_at.map_or_default(|at| at.saturating_duration_since(now));
         let due: Vec<_> =
             self.interruptions.iter().filter(|(_, at)| **at <= now).map(|(lease, _)| (*lease, left)).collect();
         self.interruptions.retain(|_, at| *at > now);

@@ -141,7 +141,7 @@ impl GpuLocks {
         let device = &mut self.devices[position];
         if !device.has_warned {
             device.has_warned = true;
-            let earlier = self.warning.take().map(|text| text + "; ").unwrap_or_default();
+            let earlier = self.warning.take().map_or_default(|text| text + "; ");
             self.warning = Some(format!("{earlier}GPU {} {problem}", device.id));
         }
     }

@@ -116,7 +116,7 @@ impl Gpus {
 
     /// Returns the IDs of all GPUs that this process may use.
     pub(crate) async fn visible_ids() -> Vec<String> {
-        Self::detect(&GpuSelection::Auto, &mut Vec::new()).await.map(|gpus| gpus.ids).unwrap_or_default()
+        Self::detect(&GpuSelection::Auto, &mut Vec::new()).await.map_or_default(|gpus| gpus.ids)
     }
 
     /// Hides all devices from commands.

@@ -55,7 +55,7 @@ pub struct GpuLockCheck {
 
 impl ResourceLedger {
     pub fn new(inventory: ResourceInventory) -> Self {
-        let locks = inventory.gpus.as_ref().map(GpuLocks::new).unwrap_or_default();
+        let locks = inventory.gpus.as_ref().map_or_default(GpuLocks::new);
         Self { inventory, locks, ..Self::default() }
     }
 
@@ -136,7 +136,7 @@ impl ResourceLedger {
             slot_cores_milli: self.slot_cores_milli,
             gpus_milli: gpus
                 .map(|_| allocation.and_then(|allocation| allocation.requests.get(GPU)).copied().unwrap_or(0)),
-            device_lists: gpus.map(|gpus| gpus.restrict_to(&positions)).unwrap_or_default(),
+            device_lists: gpus.map_or_default(|gpus| gpus.restrict_to(&positions)),
         }
     }
 

@@ -3,6 +3,11 @@
 //! A command's attempt has three phases: it prepares a scratch directory, has the supervisor run the command, and reads
 //! the files that the command left. File operations can hang, so a stopped attempt abandons them after a short wait.
 
+#![expect(
+    clippy::result_large_err,
+    reason = "a report is returned once per attempt, and a box would only add an allocation"
+)]
+
 use std::{
     fs, io,
     path::{Path, PathBuf},

@@ -36,7 +36,7 @@ pub const INSTANCE_RECORD: &str = "instance";
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// How often an owner updates the modification time of its lock file.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3600);
-const STALE_AFTER: Duration = Duration::from_secs(24 * 3600);
+const STALE_AFTER: Duration = Duration::from_hours(24);
 /// The permission bits that let other users traverse a directory without listing it.
 const TRAVERSE_MODE: u32 = 0o011;
 

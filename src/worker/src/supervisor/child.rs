@@ -211,7 +211,7 @@ fn execve(program: &Path, argv: &CStringArray, env: &CStringArray) -> io::Error 
 }
 
 fn step_failed(start: &StartRequest, step: &str, error: impl std::fmt::Display) -> ExitKind {
-    let user = start.account.as_ref().map(|account| format!(" as user {}", account.name)).unwrap_or_default();
+    let user = start.account.as_ref().map_or_default(|account| format!(" as user {}", account.name));
     ExitKind::Refused {
         reason: FailureReason::StartFailed,
         error: format!("cannot start a process{user}: {step}: {error}"),

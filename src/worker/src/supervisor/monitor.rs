@@ -203,7 +203,7 @@ impl EventLoop {
 
     fn signal(&mut self, trees: &ProcessTrees, now: Boottime) {
         for (lease, job) in &mut self.jobs {
-            let tree = trees.get(lease).map(Vec::as_slice).unwrap_or_default();
+            let tree = trees.get(lease).map_or_default(Vec::as_slice);
             let Some(stop) = &mut job.stop else {
                 if job.leftovers.is_working() {
                     // The filters share the process group, so each process is signaled separately.

@@ -110,7 +110,7 @@ impl Drop for Machines {
                 let logs = self.shell(machine, "sudo tail -n 25 /run/*.log").into_command().output();
                 println!(
                     "--- machine {machine}\n{}",
-                    String::from_utf8_lossy(&logs.map(|logs| logs.stdout).unwrap_or_default())
+                    String::from_utf8_lossy(&logs.map_or_default(|logs| logs.stdout))
                 );
             }
         }

@@ -88,7 +88,7 @@ impl RunConditions {
         };
         let load = format!("{batch} jobs a request, {payload_bytes} bytes each, {length}");
 
-        let connections = self.connections.map(|number| format!("{number} connections, ")).unwrap_or_default();
+        let connections = self.connections.map_or_default(|number| format!("{number} connections, "));
         let waiting = format!("{} claims and {} requests for jobs", self.waiting_claims, self.waiting_jobs);
         let background = format!("{connections}{waiting} waiting beside, {live_jobs} other live jobs");
 

@@ -36,7 +36,7 @@ use crate::{
 /// The longest time that a node may take to read its state before it starts to send a backup.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The timeout for sending and restoring a backup of any size.
-const RESTORE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
+const RESTORE_TIMEOUT: Duration = Duration::from_hours(6);
 /// How long a backup can continue without a leader. A backup requires a leader only to start or restart.
 const LEADERLESS_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of times that a download to a file restarts after a connection failure.

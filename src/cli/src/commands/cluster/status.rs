@@ -58,5 +58,5 @@ async fn fetch_problems(context: &CliContext, status: &ClusterStatus) -> Vec<Hea
         return health.problems;
     }
     let health = context.request(ShowHealth).map_call(|call| call.deadline(deadline)).send().await;
-    health.map(|health| health.problems).unwrap_or_default()
+    health.map_or_default(|health| health.problems)
 }

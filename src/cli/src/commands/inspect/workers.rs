@@ -98,7 +98,7 @@ async fn print_table(context: &CliContext, workers: &[WorkerJson], absent: Vec<S
         ..JobListQuery::default()
     };
     // The table is useful without these details, which a restricted token may not provide.
-    let running = context.read_job_page(&query).await.map(|page| page.jobs).unwrap_or_default();
+    let running = context.read_job_page(&query).await.map_or_default(|page| page.jobs);
     let activity = WorkerActivity { pool: context.request(ShowPool).send().await.ok(), running, absent };
     Ok(context.output.raw(render(workers, &activity, context.output.render_context()).as_bytes())?)
 }

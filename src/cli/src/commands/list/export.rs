@@ -95,7 +95,7 @@ impl ExportTable {
             let line = line.map_err(spool_error)?;
             let stored: Vec<(ColumnKey, String)> = serde_json::from_str(&line).map_err(anyhow::Error::from)?;
             let row: BTreeMap<ColumnKey, String> = stored.into_iter().collect();
-            let cells = self.keys.iter().map(|key| row.get(key).map(|text| neutralize(text)).unwrap_or_default());
+            let cells = self.keys.iter().map(|key| row.get(key).map_or_default(|text| neutralize(text)));
             writer.write_record(cells).map_err(anyhow::Error::from)?;
         }
         Ok(print_lines(&into_lines(writer)?)?)

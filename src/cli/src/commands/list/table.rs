@@ -172,7 +172,7 @@ fn standard_columns(jobs: &[JobJson], render_context: RenderContext) -> Vec<Colu
     let width = render_context.width.saturating_sub(if details.is_some() { DETAILS_WIDTH } else { 0 });
     let is_wide = width >= WIDE_LAYOUT_WIDTH;
     let has_time = width >= TIME_LAYOUT_WIDTH;
-    let when = |job: &JobJson| status_time(job).map(|at| relative_time(at, render_context.now)).unwrap_or_default();
+    let when = |job: &JobJson| status_time(job).map_or_default(|at| relative_time(at, render_context.now));
 
     let params = Column::new("PARAMS", ColumnWidth::Fill, jobs, |job| text(job_text::params(job))).if_nonempty();
     // The jobs of a sweep differ in their parameters, which therefore replace the command if only one of them fits.
@@ -255,7 +255,7 @@ fn run_time(job: &JobRecord, now: u64, with_limit: bool) -> Option<String> {
     };
     let maximum = job.timeout_s.as_ref().and_then(serde_json::Number::as_f64).filter(|_| with_limit);
     let maximum = maximum.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let maximum = maximum.map(|maximum| format!(" of {}", format_duration(maximum))).unwrap_or_default();
+    let maximum = maximum.map_or_default(|maximum| format!(" of {}", format_duration(maximum)));
     Some(format_duration(Duration::from_millis(ms)) + &maximum)
 }
 

@@ -228,7 +228,7 @@ fn adapt_flag(flag: Arg) -> Arg {
         "depends" => flag.hide(true).value_parser(removed::reject::<Depends>),
         "command" => flag.help("New program and arguments"),
         _ => {
-            let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
+            let help = flag.get_help().map_or_default(ToString::to_string);
             match help.split_once(" [default: ") {
                 Some((description, _)) => flag.help(description.to_owned()),
                 None => flag,

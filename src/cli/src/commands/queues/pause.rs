@@ -160,7 +160,7 @@ async fn wait_until_idle(context: &CliContext, target: &PauseTarget) -> CliResul
         if reported != Some(running) {
             reported = Some(running);
             let end = estimated_end(context, target).await?.map(units::format_time);
-            let end = end.map(|end| format!(", until about {end}")).unwrap_or_default();
+            let end = end.map_or_default(|end| format!(", until about {end}"));
             context.output.note(&format!("{running} still running{end}"));
         }
 

@@ -163,7 +163,7 @@ fn running_row(step: &RunningStepSummary, now: u64) -> Vec<Cell> {
         RunningStepStatus::Interrupted => ("interrupted", Style::Bad),
     };
     let ms = (step.status == RunningStepStatus::Running).then(|| now.saturating_sub(step.started_at.0));
-    let time = ms.map(humanize::duration).unwrap_or_default();
+    let time = ms.map_or_default(humanize::duration);
     vec![step.name.clone().into(), "run".to_owned().into(), Cell::new(state, style), time.into()]
 }
 
@@ -197,7 +197,7 @@ fn child_row(child: &ChildSummary) -> Vec<Cell> {
         format!("  {} {}", child.id, child.name.as_deref().unwrap_or_default()).into(),
         Cell::new("job", Style::Dim),
         state_cell(state),
-        child.run_ms.map(humanize::duration).unwrap_or_default().into(),
+        child.run_ms.map_or_default(humanize::duration).into(),
         child_outcome(child, child.summary.as_deref().or(child.error.as_deref())).unwrap_or_default().into(),
     ]
 }

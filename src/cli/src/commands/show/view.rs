@@ -120,7 +120,7 @@ fn describe_progress(progress: &Value) -> Option<String> {
 
 fn add_times(details: &mut Details, job: &JobJson, now: u64) {
     let time = |at: Option<u64>| at.map(|at| humanize::timestamp(at, now));
-    let submitter = job.submitted_by.as_ref().map(|user| format!(" by {user}")).unwrap_or_default();
+    let submitter = job.submitted_by.as_ref().map_or_default(|user| format!(" by {user}"));
     details.add_optional("Submitted", time(job.received_at).map(|at| at + &submitter));
     details.add_optional("Starts", time(job.ready_at));
     details.add_optional("Expires", time(job.expires_at));
@@ -199,12 +199,11 @@ fn add_op(details: &mut Details, op: &OpRecord, job: &JobJson, mode: DetailMode)
 /// Returns a line such as `exit code 3 after 1.2s, 2026-11-21 18:00:00, w1 on n1, CPU 1s, 20 MB`.
 fn summarize_attempt(attempt: &AttemptRecord) -> String {
     let elapsed = || attempt.ended_at?.checked_sub(attempt.started_at?);
-    let duration =
-        attempt.wall_ms.or_else(elapsed).map(|ms| format!(" after {}", humanize::duration(ms))).unwrap_or_default();
+    let duration = attempt.wall_ms.or_else(elapsed).map_or_default(|ms| format!(" after {}", humanize::duration(ms)));
 
     let is_interrupted = attempt.fail_reason.as_deref() == Some(INTERRUPTED);
     let cause = attempt.error.as_deref().filter(|_| is_interrupted).and_then(raftq_api::last_line);
-    let cause = cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
+    let cause = cause.map_or_default(|cause| format!(" ({cause})"));
 
     let end_time = || attempt.ended_at.map(|at| format!("ended {}", units::format_time(at)));
     let parts = [

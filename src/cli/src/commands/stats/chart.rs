@@ -93,7 +93,7 @@ pub fn draw_attempts(activity: &ActivityResponse, context: RenderContext) -> Str
         let peak = times.iter().flatten().max();
         let latest = times.iter().flatten().next_back();
         let figures = [("peak", peak), ("last", latest)]
-            .map(|(label, ms)| ms.map(|ms| format!("{label} {}", humanize::duration(*ms))).unwrap_or_default());
+            .map(|(label, ms)| ms.map_or_default(|ms| format!("{label} {}", humanize::duration(*ms))));
         drawn += &chart(name, &resample(times, width), figures, Style::Busy, context);
     }
 

@@ -40,7 +40,7 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 
     if snapshot.drain.drained {
         let by = snapshot.drain.by.as_deref().unwrap_or("somebody");
-        let since = snapshot.drain.since.map(|at| relative_time(at.0, snapshot.at)).unwrap_or_default();
+        let since = snapshot.drain.since.map_or_default(|at| relative_time(at.0, snapshot.at));
         summary.push(("closed", format!("{since} by {by}; `raftq drain off` opens it")));
     }
     summary.push(("pool", screen::pool_summary(snapshot)));
@@ -49,7 +49,7 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 }
 
 fn job_summary(snapshot: &StatusSnapshot) -> String {
-    let rate = screen::throughput(snapshot).map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default();
+    let rate = screen::throughput(snapshot).map_or_default(|rate| format!("; {rate:.1} end per second"));
     view::describe_counts(snapshot) + &rate
 }
 
@@ -68,14 +68,14 @@ fn failure_table(snapshot: &StatusSnapshot, context: RenderContext) -> Option<St
 
 fn failure_row(job: &JobJson, context: RenderContext) -> Vec<Cell> {
     let last_error = job.last_attempt().and_then(|attempt| last_line(attempt.stderr.as_deref()?));
-    let command = command(&job.ops) + &last_error.map(|line| format!(": {line}")).unwrap_or_default();
+    let command = command(&job.ops) + &last_error.map_or_default(|line| format!(": {line}"));
     let at = job.ended_at.or(job.changed_at);
     vec![
         Cell::new(job.similar.unwrap_or(1).to_string(), Style::Bad),
         failure_reason(job).into(),
         job.id().to_string().into(),
         command.into(),
-        Cell::new(at.map(|at| relative_time(at, context.now)).unwrap_or_default(), Style::Dim),
+        Cell::new(at.map_or_default(|at| relative_time(at, context.now)), Style::Dim),
     ]
 }
 

@@ -38,7 +38,7 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 
     if snapshot.drain.drained {
         let by = snapshot.drain.by.as_deref().unwrap_or("an unknown user");
-        let since = snapshot.drain.since.map(|at| relative_time(at.0, snapshot.at)).unwrap_or_default();
+        let since = snapshot.drain.since.map_or_default(|at| relative_time(at.0, snapshot.at));
         summary.push(("Drained", format!("{since} by {by}; accept new jobs with `raftq drain off`")));
     }
     summary.push(("Pool", screen::pool_summary(snapshot)));
@@ -49,8 +49,7 @@ fn summary(snapshot: &StatusSnapshot) -> Vec<(&'static str, String)> {
 /// Summarizes the job counts: `12 waiting, 3 running, 5 failed; 1.5 jobs/s`. There is no ETA because it would include
 /// jobs that no worker can run. `raftq stats` shows an ETA.
 fn job_summary(snapshot: &StatusSnapshot) -> String {
-    describe_counts(snapshot)
-        + &screen::throughput(snapshot).map(|rate| format!("; {rate:.1} jobs/s")).unwrap_or_default()
+    describe_counts(snapshot) + &screen::throughput(snapshot).map_or_default(|rate| format!("; {rate:.1} jobs/s"))
 }
 
 pub fn describe_counts(snapshot: &StatusSnapshot) -> String {

@@ -396,9 +396,8 @@ impl<'p> BatchReader<'p> {
         let once = if self.once { r#""once":true,"# } else { "" };
         // The file can have gained lines since it was compared. The node then rejects the request for its missing revisions.
         let positions = self.positions.get(self.count - lines.len()..self.count).unwrap_or_default();
-        let keys = keyed.map(|plan| plan.fields(positions)).unwrap_or_default();
-        let earlier =
-            self.links.earlier.filter(|_| self.once).map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default();
+        let keys = keyed.map_or_default(|plan| plan.fields(positions));
+        let earlier = self.links.earlier.filter(|_| self.once).map_or_default(|id| format!(r#""earlier":{id},"#));
         let fields = format!(r#""atomic":{},{earlier}{once}{keys}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields }))
     }
@@ -493,7 +492,7 @@ impl SubmitProgress {
         let new = self.ids.len() as u64 - self.existed;
         let others = [(self.existed, "existed"), (self.refused, "rejected")].into_iter().filter(|other| other.0 > 0);
         let others: String = others.map(|(count, label)| format!("; {count} {label}")).collect();
-        let group = sweep_group(options).map(|group| format!(", in group {group}")).unwrap_or_default();
+        let group = sweep_group(options).map_or_default(|group| format!(", in group {group}"));
         context.output.line(&format!("{} submitted{range}{group}{others}", pluralize(new, "job")))?;
         Ok(())
     }

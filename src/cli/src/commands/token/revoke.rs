@@ -47,7 +47,7 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
         ));
     }
 
-    let mut ids = args.user.as_deref().map(|user| token_ids_of_user(&tokens, user)).unwrap_or_default();
+    let mut ids = args.user.as_deref().map_or_default(|user| token_ids_of_user(&tokens, user));
     ids.extend(args.ids);
     let selected = tokens.iter().filter(|token| ids.iter().any(|id| **id == *token.id));
     let users: BTreeSet<String> = selected.map(|token| token.user.to_string()).chain(args.user).collect();

@@ -1,6 +1,6 @@
 //! Confirms the addresses that a worker learns, so that its commands can use them in `RAFTQ_SERVER`.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use raftq_client::{ATTEMPT_DEFAULT, Client};
 use tokio::time::{Instant, sleep};
@@ -18,7 +18,7 @@ pub async fn confirm_initial(client: &Client) {
 }
 
 /// Sends requests only to addresses that are still unconfirmed.
-pub async fn keep_confirming(client: &Client) -> Infallible {
+pub async fn keep_confirming(client: &Client) -> ! {
     loop {
         let known = client.known_servers();
         client.confirm_members(Instant::now() + ATTEMPT_DEFAULT).await;

@@ -195,8 +195,8 @@ pub fn run(global_args: &GlobalArgs, args: WorkerArgs) -> CliResult {
         members::confirm_initial(&context.client).await;
         let ended = tokio::select! {
             ended = Box::pin(remote::run(worker, &config, resources, supervisor)) => ended,
-            never = Box::pin(members::keep_confirming(&context.client)) => match never {},
-            never = Box::pin(renewal::keep_current(&context, shared_ca.as_deref())) => match never {},
+            never = Box::pin(members::keep_confirming(&context.client)) => never,
+            never = Box::pin(renewal::keep_current(&context, shared_ca.as_deref())) => never,
         };
 
         if args.exit_when_idle && ended.is_ok() {

@@ -4,7 +4,6 @@
 //! a crash at any point leaves a usable token on disk.
 
 use std::{
-    convert::Infallible,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -56,8 +55,8 @@ pub fn share_ca(context: &CliContext, directory: &Path) -> Result<Option<PathBuf
 }
 
 /// Never returns. Does nothing unless the worker's token comes from a credentials directory.
-pub async fn keep_current(context: &CliContext, shared_ca: Option<&Path>) -> Infallible {
-    let Some(credentials) = joined_credentials(context) else { return std::future::pending().await };
+pub async fn keep_current(context: &CliContext, shared_ca: Option<&Path>) -> ! {
+    let Some(credentials) = joined_credentials(context) else { std::future::pending::<!>().await };
     // An outage must not hide a rejection that follows it.
     let mut was_outage = None;
     loop {

@@ -24,10 +24,7 @@ mod signal_wait;
 mod steps;
 mod undo;
 
-use std::{
-    convert::Infallible,
-    sync::{Mutex, MutexGuard},
-};
+use std::sync::{Mutex, MutexGuard};
 
 use tokio::{sync::Notify, time::sleep_until};
 
@@ -119,7 +116,7 @@ impl Workflow {
     }
 
     /// Runs the run's timers, because a blocking handler has no runtime of its own.
-    pub async fn run_timers(&self) -> Infallible {
+    pub async fn run_timers(&self) -> ! {
         loop {
             let Some(due) = self.wait_until(|demand| demand.timer.is_some()).await.timer else { continue };
             tokio::select! {

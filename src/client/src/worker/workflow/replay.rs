@@ -1,6 +1,6 @@
 //! Reads a job's history from the cluster: before a run, and whenever an open wait ends during the run.
 
-use std::{convert::Infallible, time::Duration};
+use std::time::Duration;
 
 use raftq_api::endpoints::{ReplayQuery, ReplaySteps};
 use tokio::time::sleep;
@@ -56,7 +56,7 @@ pub(in crate::worker) async fn read_remaining_pages(
 }
 
 /// Tells the run about the waits that end while it continues.
-pub(in crate::worker) async fn follow_waits(session: &Session, task: &Task) -> Infallible {
+pub(in crate::worker) async fn follow_waits(session: &Session, task: &Task) -> ! {
     let workflow = task.workflow();
     loop {
         let Some(follow) = workflow.wait_until(|demand| demand.follow.is_some()).await.follow else { continue };

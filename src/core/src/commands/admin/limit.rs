@@ -48,7 +48,7 @@ pub fn create_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
 
 /// Applies a change that has been checked. A change that would leave the group without a limit is a removal.
 pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) {
-    let kept = context.state.limits.get(name).map(LimitGroup::without_removed).unwrap_or_default();
+    let kept = context.state.limits.get(name).map_or_default(LimitGroup::without_removed);
     let is_removal = change.max.unwrap_or(kept.max).is_none() && change.rate.unwrap_or(kept.rate).is_none();
     edit(context, name, change, is_removal);
 }

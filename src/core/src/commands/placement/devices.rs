@@ -24,7 +24,7 @@ pub fn pause(context: &mut ApplyContext, worker: &Arc<str>, gpus: &[Arc<str>], p
         return CommandResponse::Refused(refusal);
     }
 
-    let details = state.workers.all().get(worker).map(|record| record.more.clone()).unwrap_or_default();
+    let details = state.workers.all().get(worker).map_or_default(|record| record.more.clone());
     for id in gpus {
         match HostGpu::of_worker(&details, id) {
             Some(gpu) if paused => state.gpu_pauses.insert(&mut state.changes, gpu),

@@ -139,7 +139,7 @@ impl<'a, 's> Lines<'a, 's> {
         self.lineage.take_if(|(origin, _)| *origin != spec.origin);
         let (_, lineage) = self.lineage.get_or_insert_with(|| {
             let sender = context.sender(spec.origin);
-            (spec.origin, sender.map(|id| context.state.lineage_of_children(context.rows, id)).unwrap_or_default())
+            (spec.origin, sender.map_or_default(|id| context.state.lineage_of_children(context.rows, id)))
         });
         lineage
     }

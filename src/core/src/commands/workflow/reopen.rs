@@ -54,7 +54,7 @@ pub fn reopen_failed_steps(context: &mut ApplyContext, job: JobId) {
     }
 
     let workflow = context.live_job(job).and_then(|job| job.workflow());
-    for position in workflow.map(|workflow| workflow.failed_steps.clone()).unwrap_or_default() {
+    for position in workflow.map_or_default(|workflow| workflow.failed_steps.clone()) {
         let id = StepId { job, position };
         let mut stored = context.read_step(id);
         stored.status = StepStatus::Reopened;

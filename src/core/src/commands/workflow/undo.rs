@@ -109,7 +109,7 @@ pub fn begin_after_failure(job: &mut Job, failure: &FailureDetails) {
     let report = failure.report;
     let error =
         FinalRun { reason: failure.reason.into(), error: report.error.clone(), summary: report.summary.clone() };
-    let failed_steps = job.workflow().map(|workflow| workflow.failed_steps.clone()).unwrap_or_default();
+    let failed_steps = job.workflow().map_or_default(|workflow| workflow.failed_steps.clone());
     job.begin_undo(UndoCause::Failed { error, failed_steps });
 }
 

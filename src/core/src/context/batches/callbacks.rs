@@ -71,7 +71,7 @@ impl Batches<'_, '_> {
             let own = self.batch_with_turn(id, group, &owner);
             let mut batches = self.context.state.batches_of_users(self.rows, group);
             let ahead = self.context.state.live_members(group, JobId(0)..id).next_back();
-            let places = ahead.map(|ahead| self.index().memberships(ahead)).unwrap_or_default();
+            let places = ahead.map_or_default(|ahead| self.index().memberships(ahead));
             let of_ahead = places.into_iter().map(|place| self.batch(place.batch));
             batches.extend(of_ahead.filter(|batch| batch.group == *group && batch.run_key.is_some()));
 

@@ -26,8 +26,7 @@ impl Batches<'_, '_> {
             self.context.batch_scope.last_lineage =
                 Some((sender, self.context.state.lineage_of_children(self.rows, sender)));
         }
-        let lineage =
-            self.context.batch_scope.last_lineage.as_ref().map(|(_, lineage)| lineage.clone()).unwrap_or_default();
+        let lineage = self.context.batch_scope.last_lineage.as_ref().map_or_default(|(_, lineage)| lineage.clone());
 
         // Any token can name a running job, and must not decide the outcome of a run that it cannot reach.
         let is_reachable = self.context.batch_scope.parent.is_some()
@@ -46,7 +45,7 @@ impl Batches<'_, '_> {
         let lineage = match origin {
             Some(Origin::Rerun(original)) => {
                 let original = self.context.changeable_job(original);
-                original.map(|job| self.context.state.lineage(self.rows, job.first_of_chain())).unwrap_or_default()
+                original.map_or_default(|job| self.context.state.lineage(self.rows, job.first_of_chain()))
             }
             _ => self.inherited_lineage(origin),
         };

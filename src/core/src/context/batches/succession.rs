@@ -198,7 +198,7 @@ impl Batches<'_, '_> {
 
     fn membership_in(&mut self, id: JobId, batch: BatchId) -> Result<Membership, Refusal> {
         let job = self.context.find_unchecked(id).map(|found| found.job().clone());
-        let memberships = job.map(|job| self.memberships_of(&job)).unwrap_or_default();
+        let memberships = job.map_or_default(|job| self.memberships_of(&job));
         memberships
             .into_iter()
             .find(|membership| membership.batch == batch && membership.is_in_group())

@@ -89,7 +89,7 @@ impl NemesisCluster {
         let local_voter_sets = |group: &[u64]| {
             let known = group.iter().filter_map(|id| Some(self.node(*id)?.core().membership()));
             let newest = known.max_by_key(|known| known.log_id().map(|id| id.index));
-            newest.map(|known| known.membership().get_joint_config().clone()).unwrap_or_default()
+            newest.map_or_default(|known| known.membership().get_joint_config().clone())
         };
 
         let is_majority = |group: &Vec<u64>| {

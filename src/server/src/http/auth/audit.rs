@@ -147,7 +147,7 @@ async fn read_json_body(response: Response) -> (Response, Value) {
         return (response, Value::Null);
     }
     let (parts, body) = response.into_parts();
-    let body = body.collect().await.map(http_body_util::Collected::to_bytes).unwrap_or_default();
+    let body = body.collect().await.map_or_default(http_body_util::Collected::to_bytes);
     let json = serde_json::from_slice(&body).unwrap_or_default();
     (Response::from_parts(parts, Body::from(body)), json)
 }

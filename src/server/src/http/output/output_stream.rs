@@ -104,7 +104,7 @@ pub struct OutputReader {
 
 impl OutputReader {
     pub fn new(http: &Arc<HttpState>, chosen: &SelectedAttempt, stream: Stream) -> Self {
-        let texts = chosen.record.as_ref().map(|record| InlineOutput::from_record(record, stream)).unwrap_or_default();
+        let texts = chosen.record.as_ref().map_or_default(|record| InlineOutput::from_record(record, stream));
         let ended_ms = chosen.record.as_ref().and_then(|record| record.ended_at).map_or(0, |at| at.0);
         let http = Arc::clone(http);
         let is_running = chosen.record.is_none();

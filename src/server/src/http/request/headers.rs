@@ -139,7 +139,7 @@ impl RequestOptions {
             min_index: header_text(MIN_INDEX, values.min_index)?.map(parse_index_token).transpose()?,
             if_not_leader: follower_policy(&values)?,
             principal: parse_principal(header_text(USER, values.user)?)?,
-            credentials: values.authorization.map(Credentials::from_header).unwrap_or_default(),
+            credentials: values.authorization.map_or_default(Credentials::from_header),
             admin_ticket: header_text(ADMIN_TICKET, values.admin_ticket)?.map(Box::from),
             key: header_text(KEY, values.key)?.map(parse_idempotency_key).transpose()?,
             method: method.clone(),

@@ -89,8 +89,7 @@ fn decode<T: DeserializeOwned>(query: &str) -> Result<T, Refusal> {
 fn parameter_error(path: &serde_path_to_error::Path, message: &str) -> Refusal {
     match FieldNameError::parse(message) {
         Some(FieldNameError::Unknown { name, known }) => {
-            let suggestion =
-                near(name, &known).map(|suggestion| format!("; did you mean {suggestion}?")).unwrap_or_default();
+            let suggestion = near(name, &known).map_or_default(|suggestion| format!("; did you mean {suggestion}?"));
             Refusal::invalid(name, format!("{NO_PARAMETERS_MESSAGE}{suggestion}"))
         }
         Some(FieldNameError::Missing { name }) => Refusal::invalid(name, "missing required parameter"),

@@ -10,7 +10,7 @@ const SECRET_JOB: &str = r#"{"kind":"x","queue":"secret"}"#;
 
 /// Opens a stream and returns it with the data received so far.
 async fn open(cluster: &SecuredCluster, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
-    let authorization = token.map(|token| format!("authorization: {}\r\n", bearer(token))).unwrap_or_default();
+    let authorization = token.map_or_default(|token| format!("authorization: {}\r\n", bearer(token)));
     let request = format!("GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n{authorization}\r\n");
 
     let mut stream = cluster.connect(0).await;

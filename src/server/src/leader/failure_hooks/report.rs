@@ -64,7 +64,7 @@ impl FailureReport {
                 let owner = state.batch_owner(report.submitted_by.as_deref());
                 let failed = Self::from_job(rows, *job);
                 let own = failed.filter(|failed| state.batch_owner(failed.submitted_by.as_deref()) == owner);
-                let (error_line, output) = own.map(|failed| (failed.error_line, failed.output)).unwrap_or_default();
+                let (error_line, output) = own.map_or_default(|failed| (failed.error_line, failed.output));
                 Some(Self { job: Some(*job), error_line, output, ..report })
             }
             FailureNotice::RejectedSlot { schedule, slot, refusal, .. } => {
@@ -85,7 +85,7 @@ impl FailureReport {
         let reason = attempt.as_deref().map_or_else(|| "no attempt was recorded".to_owned(), reason);
         let error_line = attempt.as_deref().and_then(attempt_error_line);
         let error_line = error_line.map(|line| limits::truncate_text(&line, OUTPUT_BYTES_MAX).into_owned());
-        let output = attempt.map(|attempt| output_tail(&attempt)).unwrap_or_default();
+        let output = attempt.map_or_default(|attempt| output_tail(&attempt));
 
         Some(Self { job: Some(id), reason: format!("failed: {reason}"), error_line, output, ..Self::from_spec(&spec) })
     }
@@ -125,7 +125,7 @@ impl FailureReport {
     /// A summary such as `job 17 (backup): failed: exit code 1`. It becomes the reason of the notification job, so it
     /// is truncated to the maximum length of a reason.
     pub fn headline(&self) -> String {
-        let name = self.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
+        let name = self.name.as_ref().map_or_default(|name| format!(" ({name})"));
         let subject = match (self.job, &self.schedule) {
             (_, Some(schedule)) => format!("schedule {schedule}"),
             (job, _) => format!("job {}{name}", job.unwrap_or_default()),
@@ -206,7 +206,7 @@ fn reason(attempt: &Attempt) -> String {
 
 /// The last lines of standard error, or of standard output if standard error is empty.
 fn output_tail(attempt: &Attempt) -> String {
-    let trimmed = |text: &Option<Box<str>>| text.as_deref().map(str::trim_end).unwrap_or_default().to_owned();
+    let trimmed = |text: &Option<Box<str>>| text.as_deref().map_or_default(str::trim_end).to_owned();
     let text =
         Some(trimmed(&attempt.stderr)).filter(|text| !text.is_empty()).unwrap_or_else(|| trimmed(&attempt.stdout));
     let lines: Vec<&str> = text.lines().collect();

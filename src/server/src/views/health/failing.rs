@@ -156,13 +156,12 @@ fn is_explained_by_functions(source: &AttemptSource, examples: &[JobParts], fail
 impl FailingQueue {
     /// Returns the most common error with `#` in place of the parts that vary, so that it can serve as a metric label.
     pub fn stable_error(&self) -> String {
-        self.most_common_cause().map(|(_, errors)| hide_long_values(&errors.common_text)).unwrap_or_default()
+        self.most_common_cause().map_or_default(|(_, errors)| hide_long_values(&errors.common_text))
     }
 
     fn describe(&self) -> String {
         let Self { queue, retrying, failed, attempts, .. } = self;
-        let function =
-            self.kind.as_deref().and_then(function_name).map(|name| format!(" of {name}")).unwrap_or_default();
+        let function = self.kind.as_deref().and_then(function_name).map_or_default(|name| format!(" of {name}"));
         let description = if *retrying >= JOBS_MIN {
             format!("In queue {queue}, {retrying} jobs{function} are retrying")
         } else {

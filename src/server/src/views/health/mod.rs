@@ -340,7 +340,7 @@ fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblemView> {
 }
 
 fn drain_problem(drain: &Drain) -> Option<HealthProblemView> {
-    let reason = drain.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
+    let reason = drain.reason.as_ref().map_or_default(|reason| format!(": {reason}"));
     let text = || format!("New jobs are rejected because {} drained the cluster{reason}.", drain.by);
     drain.drained.then(|| HealthProblemView::critical("closed", text()))
 }
@@ -374,7 +374,7 @@ fn job_limit_problem(state: &State) -> Option<HealthProblemView> {
 /// Capitalizes and punctuates an explanation.
 fn to_sentence(explanation: &str) -> String {
     let mut letters = explanation.chars();
-    let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
+    let first = letters.next().map_or_default(|letter| letter.to_uppercase().to_string());
     format!("{first}{}.", letters.as_str().trim_end_matches('.'))
 }
 

@@ -106,7 +106,7 @@ pub fn in_queue(queue: &str, problem: HealthProblemView) -> HealthProblemView {
 
 /// Reports a single oversized job in a queue that otherwise keeps running.
 fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblemView {
-    let detail = state.shortfalls(id).first().map(|shortfall| format!(": {shortfall}")).unwrap_or_default();
+    let detail = state.shortfalls(id).first().map_or_default(|shortfall| format!(": {shortfall}"));
     let text = format!(
         "Job {id} needs more than any worker has{detail}. Lower its resource requests, cancel it, or start a larger worker."
     );

@@ -125,7 +125,7 @@ fn hint(state: &State, job: &Job, is_visible: &impl Fn(&str) -> bool) -> String 
     };
 
     let served: Vec<&str> = served.into_iter().filter(|name| *name != queue && is_visible(name)).collect();
-    advice + &near(queue, &served).map(|name| format!(" Did you mean queue {name}?")).unwrap_or_default()
+    advice + &near(queue, &served).map_or_default(|name| format!(" Did you mean queue {name}?"))
 }
 
 fn kind_of(job: &Job) -> &str {

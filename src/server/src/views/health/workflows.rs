@@ -14,7 +14,7 @@ pub fn workflow_problems(state: &State, scope: Option<&ReadScope>) -> Vec<Health
         // A scoped token can see a queue without seeing the jobs of other users.
         let steps = state.job(first).and_then(|job| job.divergence()).filter(|_| scope.is_none());
         let steps = steps.map(|divergence| divergence.steps.join(", ")).filter(|steps| !steps.is_empty());
-        let place = steps.map(|steps| format!(" at {steps}")).unwrap_or_default();
+        let place = steps.map_or_default(|steps| format!(" at {steps}"));
         format!("The code of {subject} has diverged from the stored steps{place}. See `raftq why {first}`.")
     });
     let failed = problems_by_queue(state.failed_undos(), scope, "undo_failed", |subject, first| {

@@ -155,12 +155,7 @@ fn job_summary(
         step_outcomes,
         last_attempt: step_outcomes && parts.job.is_last_attempt(),
         final_run: parts.job.final_run().map(describe_final_run),
-        gpus: parts
-            .job
-            .lease()
-            .filter(|lease| lease.id == claimed.lease)
-            .map(|lease| lease.gpus.clone())
-            .unwrap_or_default(),
+        gpus: parts.job.lease().filter(|lease| lease.id == claimed.lease).map_or_default(|lease| lease.gpus.clone()),
     }
 }
 

@@ -192,7 +192,7 @@ fn read_ops(rows: &dyn RowReader, parts: &mut JobParts) {
 
 fn read_reasons(rows: &dyn RowReader, parts: &JobParts) -> Vec<Reason> {
     let id = parts.job.id;
-    let mut reasons = parts.spec.as_ref().map(|spec| spec.reasons.clone()).unwrap_or_default();
+    let mut reasons = parts.spec.as_ref().map_or_default(|spec| spec.reasons.clone());
     reasons.extend(parts.job.reason_slots().filter_map(|slot| rows.read(keys::Reason(id, slot))));
     reasons
 }

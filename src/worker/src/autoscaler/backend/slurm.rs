@@ -62,7 +62,7 @@ fn count_gpus(gres: &str) -> BTreeMap<String, u64> {
         let ["gpu", ref details @ ..] = parts[..] else { continue };
         let model = details.first().filter(|model| details.len() > 1 || model.parse::<u64>().is_err());
         let count: u64 = details.last().and_then(|count| count.parse().ok()).unwrap_or(1);
-        *models.entry(model.map(|model| model.to_lowercase()).unwrap_or_default()).or_default() += count;
+        *models.entry(model.map_or_default(|model| model.to_lowercase())).or_default() += count;
     }
     models
 }

@@ -97,7 +97,7 @@ impl FileArgs {
 
 impl JobFiles {
     pub(super) fn error(&self, cause: &str) -> CliError {
-        let place = self.line.map(|line| format!("line {line}: ")).unwrap_or_default();
+        let place = self.line.map_or_default(|line| format!("line {line}: "));
         CliError::usage(format!("{place}{cause}; nothing was submitted"))
     }
 }

@@ -85,7 +85,7 @@ impl TableJobs {
     /// Returns the columns in which a row differs from the parameters of its earlier job.
     pub fn changed_columns(&self, position: usize, params: &str) -> Vec<String> {
         let Ok(earlier) = json_rows::parse(params) else { return Vec::new() };
-        let old = earlier.rows.first().map(|row| earlier.values(row)).unwrap_or_default();
+        let old = earlier.rows.first().map_or_default(|row| earlier.values(row));
         let new = self.table.values(&self.table.rows[position]);
 
         let columns: BTreeSet<&str> = old.keys().chain(new.keys()).copied().collect();

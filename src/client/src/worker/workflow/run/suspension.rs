@@ -29,7 +29,7 @@ use crate::{
 const LINGER: Duration = Duration::from_secs(1);
 /// Spares short waits the exchange of a slot, and bounds the number of lenders for each slot.
 const LENDING_DELAY: Duration = Duration::from_millis(100);
-const UNLIMITED: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const UNLIMITED: Duration = Duration::from_hours(365 * 24);
 const PENDING_WORK_WARNING: &str = "the job was suspended, which drops any I/O or timer that its handler awaits outside \
     steps; move I/O and timers into a step";
 

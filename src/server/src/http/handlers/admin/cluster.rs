@@ -143,7 +143,7 @@ pub async fn transfer(WithBody(call, request): WithBody<Transfer>) -> JsonResult
     let requested = call.context.deadline;
     let deadline = drain.as_ref().map_or(requested, |drain| drain.transfer_deadline(requested));
     let transferred = node.transfer_leadership(request.to, deadline).await;
-    let interrupted = drain.map(|drain| drain.interrupted.clone()).unwrap_or_default();
+    let interrupted = drain.map_or_default(|drain| drain.interrupted.clone());
 
     // If the leadership has moved during the drain, a redirected request would not know about the interrupted jobs.
     let leader = match transferred {

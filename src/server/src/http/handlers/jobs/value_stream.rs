@@ -1,6 +1,6 @@
 //! GET /v1/jobs/{id}/stream: the values that a job emits, as pages or as server-sent events. Any node serves them.
 
-use std::{convert::Infallible, fmt::Write, time::Duration};
+use std::{fmt::Write, time::Duration};
 
 use axum::{
     body::{Body, Bytes},
@@ -111,7 +111,7 @@ impl StreamReader {
                 Some(page) => page,
                 None => reader.follow().await?,
             };
-            Some((Ok::<_, Infallible>(encode_events(&page)), (!page.done).then_some((reader, None))))
+            Some((Ok::<_, !>(encode_events(&page)), (!page.done).then_some((reader, None))))
         });
         let headers = [(header::CONTENT_TYPE, EVENT_STREAM), (header::CACHE_CONTROL, "no-store")];
         (headers, Body::from_stream(chunks)).into_response()

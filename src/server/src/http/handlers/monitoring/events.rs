@@ -89,7 +89,7 @@ pub async fn events(QueryParams(params): QueryParams<EventsQuery>, call: ApiRequ
 fn event_response(events: EventStream) -> Response {
     let body = Body::from_stream(stream::unfold(events, |mut events| async {
         let chunk = events.next().await?;
-        Some((Ok::<_, std::convert::Infallible>(chunk), events))
+        Some((Ok::<_, !>(chunk), events))
     }));
 
     let mut response = body.into_response();

@@ -87,7 +87,7 @@ pub async fn metrics(call: ApiRequest) -> Response {
     let scope = call.read_scope();
     let failing = &failing_queues(&call).await.unwrap_or_default();
     let health = if http.is_leader() { check_on_this_node(&call, None, failing.clone()).await.ok() } else { None };
-    let problems = &health.map(|health| health.value.problems).unwrap_or_default();
+    let problems = &health.map_or_default(|health| health.value.problems);
     let attempts = &http.activity.read(&http.node, |record| record.counters.series().clone()).await;
     // A local view: metrics don't need the newest state, and must work without a majority.
     let view = call.status_view(Instant::now()).await.ok();

@@ -52,7 +52,7 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
 
     // The holders are looked up before the proposal, which ends their leases.
     let stale_workers = workers_that_free_resources(&call, &items);
-    let named_ids = claim.as_ref().map(|claim| claim.wanted.ids().to_vec()).unwrap_or_default();
+    let named_ids = claim.as_ref().map_or_default(|claim| claim.wanted.ids().to_vec());
     let offer = claim.as_mut().and_then(|claim| add_rivals(&call, claim, &items));
 
     let command = Command::Leases { items, claim };

@@ -314,7 +314,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn handle_response(&mut self, outcome: ProposalOutcome) {
-        let size = self.in_flight.take().map(|request| request.claim_size).unwrap_or_default();
+        let size = self.in_flight.take().map_or_default(|request| request.claim_size);
 
         match outcome {
             ProposalOutcome::Applied { index, answer: CommandResponse::Leases { results, claimed } } => {

@@ -159,7 +159,7 @@ fn describe_waits_during_backoff(rows: &dyn RowReader, job: &Job) -> Option<Stri
     let mut waits = Vec::new();
     scan_steps(rows, StepId { job: job.id, position: workflow.first_step }, |_, step| {
         if step.status == StepStatus::Waiting {
-            let signal = step.signal.as_ref().map(|signal| format!(" (signal {signal})")).unwrap_or_default();
+            let signal = step.signal.as_ref().map_or_default(|signal| format!(" (signal {signal})"));
             waits.push(format!("{}{signal}", step.name));
         }
         waits.len() < STEPS_LISTED_MAX

@@ -64,7 +64,7 @@ impl<'a> QueueLimit<'a> {
         let limits = words.windows(2).enumerate().filter_map(|(at, pair)| {
             let host = words.get(at + 3).filter(|_| words.get(at + 2) == Some(&"of")).copied();
             let is_unit = pair[1].starts_with(char::is_alphabetic);
-            Some(Self { number: pair[0].parse().ok()?, unit: pair[1], host }).filter(|_| is_unit)
+            is_unit.then_some(Self { number: pair[0].parse().ok()?, unit: pair[1], host })
         });
         { limits }.nth(column)
     }
