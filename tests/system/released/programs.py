@@ -19,9 +19,6 @@ Results = dict[str, str | None]
 
 SUITE_TIMEOUT_S = 3600
 
-#: The reason that Node.js 20 gives for skipping a test that was not selected.
-NOT_SELECTED = "test name does not match pattern"
-
 GUIDES = "README guides/retries guides/schedules guides/limits-and-fairness guides/batches guides/workflows guides/production"
 PYTHON_PAGES = "clients/python clients/python-workers clients/python-integrations clients/writing-a-worker guides/patterns"
 
@@ -110,11 +107,12 @@ def run_typescript(tree: Path) -> Results:
 def run_node_tests(package: Path, name: str, *selection: str) -> Results:
     report = package.parents[1] / f"typescript-{name}.xml"
     options = ["--test-reporter=junit", f"--test-reporter-destination={report}", "--test-timeout=600000"]
-    options += ["--require", str(Path(__file__).with_name("test-timeout.cjs"))]
-    process = run(["node", "--test", *options, *selection, f"test/{name}.test.js"], package)
+    file = f"test/{name}.test.js"
+    process = run(["node", "--test", *options, *selection, file], package)
 
-    selected = {test: failure for test, failure in read_junit(report).items() if NOT_SELECTED not in (failure or "")}
-    return with_runner_result(selected, process)
+    # If nothing is selected, Node.js reports the file itself as a passed test.
+    results = {test: failure for test, failure in read_junit(report).items() if test != file or failure}
+    return with_runner_result(results, process)
 
 
 def run_go(tree: Path) -> Results:
