@@ -1,15 +1,8 @@
 #!/usr/bin/env node
 // @ts-check
-// The command `raftq` of the npm package raftq-server. It runs the binary from the package for this platform.
+// The command `raftq` of the npm package raftq-server. It replaces itself with the binary from the package for this platform.
 
 "use strict";
-
-const { spawn } = require("node:child_process");
-const { constants } = require("node:os");
-const { isatty } = require("node:tty");
-
-/** @type {NodeJS.Signals[]} */
-const FORWARDED_SIGNALS = ["SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM"];
 
 /** @returns {string} */
 function findBinary() {
@@ -32,21 +25,9 @@ function fail(message) {
   process.exit(1);
 }
 
-/**
- * @param {string} binary
- * @param {string[]} args
- */
-function runAsChild(binary, args) {
-  const child = spawn(binary, args, { stdio: "inherit" });
-  const hasTerminal = [0, 1, 2].some((descriptor) => isatty(descriptor));
-  for (const signal of FORWARDED_SIGNALS) {
-    process.on(signal, () => {
-      // Ctrl-C reaches the child directly, and raftq takes a second one as a request to stop immediately.
-      if (signal !== "SIGINT" || !hasTerminal) child.kill(signal);
-    });
-  }
-  child.on("error", (error) => fail(`cannot run ${binary}: ${error.message}`));
-  child.on("exit", (code, signal) => process.exit(signal ? 128 + constants.signals[signal] : code));
+const binary = findBinary();
+try {
+  process.execve(binary, [binary, ...process.argv.slice(2)]);
+} catch (error) {
+  fail(`cannot run ${binary}: ${/** @type {Error} */ (error).message}`);
 }
-
-runAsChild(findBinary(), process.argv.slice(2));
