@@ -145,10 +145,9 @@ jobs:
           name: packages
           path: packages
 
-      # Trusted publishing requires npm 11.5.1 or newer.
       - uses: actions/setup-node@v7
         with:
-          node-version: 24
+          node-version: 26
 
       - run: scripts/publish npm packages
 

@@ -19,6 +19,10 @@ jobs:
         with:
           persist-credentials: false
 
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+
       - run: scripts/dev/build-site
 
       - uses: actions/upload-pages-artifact@v5

@@ -2,6 +2,7 @@
 
 import shutil
 import subprocess
+from pathlib import Path
 
 import pytest
 from conftest import ROOT
@@ -52,7 +53,12 @@ def test_start_as_root_installs_everything_at_once(tmp_path):
 
 
 def test_start_with_old_rust_names_the_minimum(tmp_path):
-    assert "or newer, from rustup" in error_of("scripts/build", tmp_path, {"cargo": "echo cargo 1.63.0"})
+    # As text or as a decimal fraction, this version would be newer than the minimum.
+    assert "or newer, from rustup" in error_of("scripts/build", tmp_path, {"cargo": "echo cargo 1.99.0"})
+
+
+def test_start_with_old_node_names_the_minimum(tmp_path: Path) -> None:
+    assert "Node.js 26 or newer" in error_of("scripts/package", tmp_path, {"node": "echo v24.11.0", "npm": "true"})
 
 
 def test_start_on_macos_suggests_the_cli(tmp_path):
