@@ -2,11 +2,10 @@
 
 import { execFileSync } from "node:child_process";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { posix } from "node:path";
 import { buildSync } from "esbuild";
 
-const TSC = createRequire(import.meta.url).resolve("typescript/bin/tsc");
+const TSC = "node_modules/@typescript/native/bin/tsc";
 
 if (process.argv[2] === "driver") buildDriver();
 else buildPackage();
@@ -46,11 +45,11 @@ function buildPackage() {
 function emitModules(directory, outdir) {
   const files = readdirSync(directory, { recursive: true }).filter((file) => /(?<!\.d)\.ts$/.test(file));
   const entryPoints = files.map((file) => `${directory}/${file}`);
-  buildSync({ entryPoints, outbase: directory, outdir, platform: "node", target: "node20" });
+  buildSync({ entryPoints, outbase: directory, outdir, platform: "node", target: "node26" });
 }
 
 /** @returns {string} The script of the lease thread, as a string literal. */
 function bundleThread() {
-  const settings = { bundle: true, platform: "node", format: "cjs", target: "node20", write: false };
+  const settings = { bundle: true, platform: "node", format: "cjs", target: "node26", write: false };
   return JSON.stringify(buildSync({ entryPoints: ["src/worker/thread.ts"], ...settings }).outputFiles[0].text);
 }

@@ -1,11 +1,11 @@
-import { fileURLToPath } from "node:url";
 import js from "@eslint/js";
+import { defineConfig } from "eslint/config";
 import globals from "globals";
 import tseslint from "typescript-eslint";
 
 const TIMER_GLOBALS = ["setTimeout", "clearTimeout", "setInterval", "setImmediate", "queueMicrotask", "performance"];
 
-export default tseslint.config(
+export default defineConfig(
   { ignores: ["build/", "dist/", "**/node_modules/"] },
   js.configs.recommended,
   { files: ["**/*.{js,mjs}"], languageOptions: { globals: globals.nodeBuiltin } },
@@ -13,7 +13,7 @@ export default tseslint.config(
     files: ["src/**/*.ts", "conformance/**/*.ts"],
     extends: [tseslint.configs.recommendedTypeChecked],
     languageOptions: {
-      parserOptions: { project: "tsconfig.json", tsconfigRootDir: fileURLToPath(new URL(".", import.meta.url)) },
+      parserOptions: { project: "tsconfig.json", tsconfigRootDir: import.meta.dirname },
     },
   },
   {

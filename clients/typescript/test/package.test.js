@@ -85,7 +85,7 @@ test("run_quick_start_prints_the_result_and_exits", async () => {
   const source = codeBlock("Quick start", "ts");
   assert.ok(source.trimEnd().split("\n").length <= 30);
   writeFileSync(join(project, "quickstart.mts"), source);
-  assert.equal(await run("tsx quickstart.mts"), codeBlock("Quick start", "text"));
+  assert.equal(await run("node quickstart.mts"), codeBlock("Quick start", "text"));
 });
 
 test("run_testing_example_passes", async () => {
@@ -93,7 +93,7 @@ test("run_testing_example_passes", async () => {
     join(project, "example.mts"),
     `${codeBlock("TypeScript inline", "ts", TESTING_PAGE)}console.log("done");`,
   );
-  assert.equal(await run("tsx example.mts"), "done\n");
+  assert.equal(await run("node example.mts"), "done\n");
 });
 
 test("compile_application_checks_payloads_and_results", async () => {
@@ -108,12 +108,11 @@ test("compile_with_the_old_module_resolution_finds_every_entry_point", async () 
 
 test("run_real_node_example_passes", async () => {
   writeFileSync(join(project, "real-node.mts"), `${codeBlock("TypeScript", "ts", TESTING_PAGE)}console.log("done");`);
-  assert.match(await run("tsx real-node.mts"), /done\n$/);
+  assert.match(await run("node real-node.mts"), /done\n$/);
 });
 
 test("require_without_es_module_support_runs_jobs", async () => {
-  const flag = process.features.require_module ? "--no-experimental-require-module" : "";
-  assert.equal(await run(`node ${flag} application.cjs`), "done\n");
+  assert.equal(await run("node --no-require-module application.cjs"), "done\n");
 });
 
 for (const [format, extension] of Object.entries({ esm: "mjs", cjs: "cjs" })) {
