@@ -1,20 +1,20 @@
-/**
- * JSON with exact 64-bit integers.
- *
- * Node.js 20 has neither `JSON.rawJSON` nor source text access in revivers, so large integers pass through the
- * built-in functions as strings with a random marker, which application data cannot contain by accident.
- */
+/** JSON with exact 64-bit integers. */
 
-import { randomUUID } from "node:crypto";
 import { types } from "node:util";
 import { messageOf } from "./errors.js";
 import { invalid } from "./validate.js";
 
-const MARKER = `${randomUUID()}:`;
-const MARKED_NUMBER = new RegExp(`"${MARKER}([^"]+)"`, "g");
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** The linter's TypeScript 5 does not declare these features. */
+const exactJson = JSON as {
+  rawJSON(text: string): unknown;
+  parse(text: string, reviver: typeof reviveInteger): unknown;
+};
+
+const STRING = /"[^"\\]*(?:\\.[^"\\]*)*"/g;
 /** Every unsafe integer has at least 16 digits. V8 skips through the text only if the pattern has no quantifier. */
 const LONG_DIGIT_RUN = new RegExp("\\d".repeat(16));
+/** The slower test, which the long fraction of a float does not pass. */
+const LONG_INTEGER = /(?<![\d.])\d{16}/;
 const MAX_NESTING = 100;
 /** `JSON.stringify` escapes only the surrogates that have no partner. */
 const ESCAPE = /\\(?:(ud[89a-f])|.)/g;
@@ -23,8 +23,7 @@ const INTEGER = /^-?\d+$/;
 /** Encodes `value`, and throws an `invalid` error that names `field` if JSON would lose data. */
 export function encodeJson(value: unknown, field: string): string {
   try {
-    const text = JSON.stringify(value ?? null, replaceValue);
-    return text.includes(MARKER) ? text.replace(MARKED_NUMBER, "$1") : text;
+    return JSON.stringify(value ?? null, replaceValue);
   } catch (error) {
     throw invalid(field, `${messageOf(error)}; use plain objects, arrays, strings and finite numbers`, error);
   }
@@ -36,7 +35,7 @@ export function checkStorable(json: string, field: string): void {
     if (surrogate) throw invalid(field, "a string has half of a surrogate pair; split text between characters");
   }
   let depth = 0;
-  for (const character of json.replace(STRING_OR_NUMBER, "")) {
+  for (const character of json.replace(STRING, "")) {
     if (character === "]" || character === "}") depth -= 1;
     if (character === "[" || character === "{") depth += 1;
     if (depth > MAX_NESTING) throw invalid(field, `arrays and objects can be nested at most ${MAX_NESTING} deep`);
@@ -45,13 +44,8 @@ export function checkStorable(json: string, field: string): void {
 
 /** Decodes `text`. An integer that a `number` cannot hold exactly becomes a `bigint`. */
 export function decodeJson(text: string): unknown {
-  if (!LONG_DIGIT_RUN.test(text)) return JSON.parse(text);
-  const marked = text.replace(STRING_OR_NUMBER, (token) =>
-    INTEGER.test(token) && !Number.isSafeInteger(Number(token)) ? `"${MARKER}${token}"` : token,
-  );
-  return JSON.parse(marked, (_key, value: unknown) =>
-    typeof value === "string" && value.startsWith(MARKER) ? BigInt(value.slice(MARKER.length)) : value,
-  );
+  // A reviver makes parsing several times slower.
+  return LONG_DIGIT_RUN.test(text) && LONG_INTEGER.test(text) ? exactJson.parse(text, reviveInteger) : JSON.parse(text);
 }
 
 /** Unlike `structuredClone`, creates the objects in the caller's realm, where Jest's strict comparisons expect them. */
@@ -63,13 +57,17 @@ export function isRecord(value: unknown): value is Record<string, unknown> {
   return typeof value === "object" && value !== null && !Array.isArray(value);
 }
 
+function reviveInteger(_key: string, value: unknown, { source = "" }: { source?: string }): unknown {
+  return typeof value === "number" && !Number.isSafeInteger(value) && INTEGER.test(source) ? BigInt(source) : value;
+}
+
 /** `value` is the result of `toJSON` if the member has that method, so the member itself is read from `this`. */
 function replaceValue(this: Record<string, unknown>, key: string, value: unknown): unknown {
-  if (typeof value === "bigint") return MARKER + value.toString();
+  if (typeof value === "bigint") return exactJson.rawJSON(value.toString());
   if (typeof value === "number") {
     if (!Number.isFinite(value)) throw new TypeError(`JSON cannot represent ${value}`);
     // The exponent keeps a large `number` from being decoded as a `bigint`.
-    if (Math.abs(value) > Number.MAX_SAFE_INTEGER) return MARKER + value.toExponential();
+    if (Math.abs(value) > Number.MAX_SAFE_INTEGER) return exactJson.rawJSON(value.toExponential());
   }
   if (typeof value === "string" || typeof value === "number" || typeof value === "boolean") return value;
 

@@ -17,6 +17,11 @@ test("round_trip_digits_inside_strings_stay_strings", () => {
   assert.deepEqual(decodeJson(encodeJson(value, "payload")), value);
 });
 
+test("round_trip_large_integer_beside_floats_and_wide_characters_keeps_every_value", () => {
+  const value = { "€": [0.12345678901234568, "😀", 2n ** 63n, 1234567890123456.5, 10n ** 400n, "é"] };
+  assert.deepEqual(decodeJson(encodeJson(value, "payload")), value);
+});
+
 test("encode_lossy_value_is_invalid", () => {
   const cycle = {};
   cycle.self = cycle;
