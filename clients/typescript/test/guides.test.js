@@ -11,11 +11,10 @@ import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, symlinkSync,
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
 import { after, before, describe, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { startProductionCluster, WORKER } from "./support/production.js";
 
-const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
+const PACKAGE = join(import.meta.dirname, "..");
 const DEFINITION = /^(import |const \w+ = defineJob|worker\.handle\()/;
 const STATEMENT_START = /^(?=[a-z])/m;
 
@@ -149,16 +148,16 @@ async function runNode(args, env = cluster.environments[WORKER]) {
 
 /** Fails on a type error. */
 async function compile(files) {
-  const options = "--strict --skipLibCheck --target es2022 --module nodenext".split(" ");
-  await runNode([join(PACKAGE, "node_modules/typescript/bin/tsc"), ...options, ...files], process.env);
+  const options = "--strict --skipLibCheck --target esnext --module nodenext --types node".split(" ");
+  await runNode([join(PACKAGE, "node_modules/@typescript/native/bin/tsc"), ...options, ...files], process.env);
 }
 
 // The programs mostly wait, and each has its own kinds of jobs.
 describe("examples", { concurrency: true }, () => {
   test("run_first_page_prints_the_documented_output", async () => {
-    const block = codeBlocks("getting-started.md", "console").find((text) => text.includes("$ npx tsx "));
-    const [, output] = block.split("$ npx tsx jobs.mts\n");
-    assert.deepEqual(await runNode(["jobs.mjs"]), [output.trim()]);
+    const block = codeBlocks("getting-started.md", "console").find((text) => text.includes(" jobs.mts\n"));
+    const [, output] = block.split(" jobs.mts\n");
+    assert.deepEqual(await runNode(["jobs.mts"]), [output.trim()]);
   });
 
   test("run_production_worker_reports_a_failure_and_stops_on_sigterm", async () => {

@@ -6,15 +6,16 @@ import { cpSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync }
 import { tmpdir } from "node:os";
 import { join, relative } from "node:path";
 import { after, before, test } from "node:test";
-import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { startProductionCluster, WORKER } from "./support/production.js";
 
-const PACKAGE = fileURLToPath(new URL("..", import.meta.url));
+const PACKAGE = join(import.meta.dirname, "..");
 const MANUAL = readFileSync(join(PACKAGE, "../../docs/clients/typescript.md"), "utf8");
 const INTEGRATIONS_PAGE = readFileSync(join(PACKAGE, "../../docs/clients/typescript-integrations.md"), "utf8");
 const TESTING_PAGE = readFileSync(join(PACKAGE, "../../docs/clients/testing.md"), "utf8");
 const TSC = "tsc --noEmit --strict --target es2022 --module nodenext";
+/** The package supports TypeScript 5, whose default module resolution ignores `exports`. */
+const TSC_5 = `node "${PACKAGE}/node_modules/typescript/bin/tsc" --noEmit --strict --target es2022`;
 
 let cluster;
 let project;
@@ -99,11 +100,12 @@ test("run_testing_example_passes", async () => {
 test("compile_application_checks_payloads_and_results", async () => {
   writeFileSync(join(project, "readme.mts"), codeBlock("Quick start", "ts"));
   assert.equal(await run(`${TSC} types.mts readme.mts`), "");
+  assert.equal(await run(`${TSC_5} --module nodenext types.mts readme.mts`), "");
 });
 
 test("compile_with_the_old_module_resolution_finds_every_entry_point", async () => {
   writeFileSync(join(project, "old.ts"), 'export { Raftq } from "raftq"; export { TestRaftq } from "raftq/testing";');
-  assert.equal(await run("tsc --noEmit --strict --target es2022 --module commonjs --skipLibCheck old.ts"), "");
+  assert.equal(await run(`${TSC_5} --module commonjs --skipLibCheck old.ts`), "");
 });
 
 test("run_real_node_example_passes", async () => {
