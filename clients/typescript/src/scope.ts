@@ -15,7 +15,6 @@ interface Scope {
   hookCall?: symbol;
 }
 
-/** The client has only one storage, because each storage adds a cost to every promise of the process. */
 export const scope = new AsyncLocalStorage<Scope>();
 
 export function currentOwner(): Scope["owner"] {

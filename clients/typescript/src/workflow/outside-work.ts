@@ -24,8 +24,9 @@ type ResourceCounts = Map<string, number>;
 type Timer = NodeJS.Timeout & { _destroyed?: boolean; _repeat?: number | null };
 
 export class OutsideWork {
-  /** Enabled only during turns, because a hook slows down every promise. */
+  /** Enabled only during turns, because a hook slows down every timer and all I/O. */
   static readonly #timerHook = createHook({
+    trackPromises: false,
     init(_id, type, _trigger, resource) {
       const work = type === "Timeout" ? OutsideWork.#turn?.owner : undefined;
       if (work && work.scope === currentOwner()) work.#timers.add(resource as Timer);

@@ -74,7 +74,7 @@ function shouldIgnore(event: string | symbol, [subject, detail]: unknown[]): boo
   return true;
 }
 
-/** Node.js reports a rejection in the asynchronous context of its promise. */
+/** Node.js reports a rejection in the asynchronous context of the code that rejected the promise. */
 function isExpected(reason: unknown): boolean {
   const owner = currentOwner();
   if (isCausedBy(RunEndedError, reason)) return true;
