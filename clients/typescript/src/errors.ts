@@ -1,6 +1,5 @@
 /** The errors that the client throws. The errors that handlers throw are in `worker/outcomes.ts`. */
 
-import { types } from "node:util";
 import { brand } from "./brand.js";
 import type { JobState, JobStatus } from "./wire.js";
 
@@ -146,7 +145,7 @@ export function hasCode(error: unknown, ...codes: ErrorCode[]): error is RaftqEr
 
 /** Also recognizes the errors of Node.js under Jest, whose sandbox has its own `Error` class. */
 export function isError(value: unknown): value is Error {
-  return value instanceof Error || types.isNativeError(value);
+  return value instanceof Error || Error.isError(value);
 }
 
 export function messageOf(error: unknown): string {

@@ -152,7 +152,7 @@ export class Job<Result = unknown> {
     const { timeoutMs = Infinity, signal } = options;
     checkRange("timeoutMs", timeoutMs, 0, Infinity);
 
-    // A controller is costly on Node.js 20, and only a timeout needs one.
+    // Only a timeout needs a controller.
     if (timeoutMs > MAX_TIMER_MS) return this.#awaitResult(signal);
     return withLinkedController([signal], async (controller) => {
       const expire = (): void => {

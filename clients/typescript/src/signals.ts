@@ -9,7 +9,7 @@ const listenersBySignal = new WeakMap<AbortSignal, Set<() => void>>();
  * unsubscribes.
  *
  * All subscribers share one event listener, because applications pass one signal to thousands of concurrent calls and
- * Node.js warns at 11 listeners. `AbortSignal.any` is no alternative, because it leaks memory on Node.js 20.
+ * Node.js scans all of a signal's listeners to add or remove one.
  */
 export function onAbort(signal: AbortSignal | undefined, listener: () => void): () => void {
   if (signal?.aborted) listener();
@@ -19,7 +19,7 @@ export function onAbort(signal: AbortSignal | undefined, listener: () => void): 
   return () => listeners.delete(listener);
 }
 
-/** Runs `action` with a controller that aborts as soon as any of `signals` aborts. */
+/** Runs `action` with a controller that aborts as soon as any of `signals` aborts. `AbortSignal.any` is slower. */
 export async function withLinkedController<T>(
   signals: (AbortSignal | undefined)[],
   action: (controller: AbortController) => Promise<T>,

@@ -64,10 +64,9 @@ export class JobWaiter {
     this.api.checkOpen();
     signal?.throwIfAborted();
 
-    let caller!: Caller;
     const polled = [...this.#polls].find(({ awaited }) => awaited.has(id))?.awaited.get(id);
-    const isLate = polled !== undefined;
-    const settled = new Promise<SettledJob>((resolve, reject) => (caller = { isLate, resolve, reject }));
+    const { promise: settled, resolve, reject } = Promise.withResolvers<SettledJob>();
+    const caller: Caller = { isLate: polled !== undefined, resolve, reject };
     if (polled) polled.add(caller);
     else this.#enqueue(id, caller);
 
