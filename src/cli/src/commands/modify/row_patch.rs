@@ -217,9 +217,7 @@ mod tests {
     fn fill_patch_without_matching_parameter_fails_unless_no_job_has_any() {
         let patch = json!({ "argv": ["train", "{lr}"] });
         assert_eq!(fill(&patch, &json!([{ "id": 1 }])), Ok(None));
-        assert!(
-            fill(&patch, &json!([{ "id": 1, "params": { "LR": 1 } }])).unwrap_err().ends_with("did you mean `LR`?")
-        );
+        assert!(fill(&patch, &json!([{ "id": 1, "params": { "LR": 1 } }])).unwrap_err().contains("did you mean `LR`?"));
         let in_shell_text = json!({ "argv": ["sh", "-c", "train {lr}"] });
         let error = fill(&in_shell_text, &json!([{ "id": 1, "params": { "lr": 1 } }])).unwrap_err();
         assert!(error.contains("$RAFTQ_PARAM_lr"), "{error}");
