@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
-import { readlink } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { defineJob } from "raftq";
 import { startNode } from "raftq/testing";
@@ -26,7 +26,8 @@ async function stopLaunchedWorker(node) {
     assert.ok(launcher.exitCode === null && !launcher.killed, "the worker did not register");
     await sleep(50);
   }
-  assert.match(await readlink(`/proc/${launcher.pid}/exe`), /\/bin\/raftq$/);
+  const [program] = (await readFile(`/proc/${launcher.pid}/cmdline`, "utf8")).split("\0");
+  assert.match(program, /\/bin\/raftq$/);
   launcher.kill("SIGTERM");
   assert.deepEqual(await exited, [0, null]);
 }
