@@ -734,6 +734,7 @@ export type GrantedOp = {
   args?: unknown;
   attempts: number;
   body?: Body;
+  declared_outputs?: string[];
   index: number;
   kind: string;
   replaces_stdout?: boolean;
@@ -1327,6 +1328,7 @@ export type PlanRequest = {
   list_after?: number;
   pruned_groups?: string[];
   rows: RowVersion[];
+  sought_files?: string[];
 };
 
 export type PlanResponse = {
