@@ -93,6 +93,24 @@ async fn revoke_submitting_token_ends_credentials_of_descendants_and_runs() {
 }
 
 #[tokio::test]
+async fn delete_expired_token_of_schedule_is_rejected_until_revoked() {
+    let cluster = SecuredCluster::start(1).await;
+    let old = cluster.token("ann", &["operate"], &[]).await;
+    cluster.put_as(&old, "/v1/schedules/s", &format!(r#"{{"every_ms":3600000,"spec":{COMMAND}}}"#)).await.ok();
+    cluster.token("ann", &["operate"], &[]).await;
+    cluster.expire(&old).await;
+    let path = format!("/v1/tokens/{}", old.id());
+
+    let response = cluster.request(&cluster.admin, Method::DELETE, &path, "").await;
+
+    assert!(response.text.contains("the runs of schedule s"), "{}", response.text);
+    response.assert_status(409);
+    cluster.revoke(&old).await;
+    cluster.request(&cluster.admin, Method::DELETE, &path, "").await.ok();
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn resubmit_with_new_token_replaces_revoked_token_of_waiting_job() {
     let cluster = SecuredCluster::start(1).await;
     let old = cluster.token("ann", &["submit"], &[]).await;

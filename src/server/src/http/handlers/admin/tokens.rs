@@ -8,7 +8,10 @@ use raftq_api::{
     LogoutResponse, Nothing, RevokeRequest, TokenIdResponse, TokenRequest, TokenView, UserView,
     endpoints::{TokenList, TokenRecord},
 };
-use raftq_core::State;
+use raftq_core::{
+    State,
+    rows::{RowReader, TypedRows, keys},
+};
 use raftq_raft::CommittedResponse;
 use raftq_types::{
     access::{AuthMode, Token, TokenId},
@@ -163,8 +166,30 @@ pub async fn revoke(
 
 pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<DeleteTokenResponse> {
     let Nothing {} = call.decode_or_empty().await?;
+    let view = call.view().await?;
+    let dependent = view.query(|reading| dependent_schedule(reading.state(), &**reading.rows(), &id));
+    drop(view);
+    if let Some(schedule) = dependent {
+        let message = format!(
+            "cannot delete token {id}: the runs of schedule {schedule} get their credentials from it; define the \
+             schedule again with another token, or revoke this token first"
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, message));
+    }
+
     let committed = propose_change(&call, TokenChange::Forget { id: id.as_str().into() }).await?;
     Ok(JsonResponse::json(&DeleteTokenResponse { forgotten: true, id }).at_index(committed.index))
+}
+
+/// Returns a schedule that the token has defined, unless the token is revoked. Its runs need it even after a renewal.
+fn dependent_schedule(state: &State, rows: &dyn RowReader, id: &str) -> Option<Arc<str>> {
+    if state.access().tokens.get(id)?.revoked_at.is_some() {
+        return None;
+    }
+    let uses_token = |name: &&Arc<str>| {
+        rows.read(keys::ScheduleSpec(Arc::clone(name))).is_some_and(|spec| spec.token.as_deref() == Some(id))
+    };
+    state.schedules().all().keys().find(uses_token).cloned()
 }
 
 /// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token
