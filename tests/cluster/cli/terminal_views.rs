@@ -149,6 +149,21 @@ fn change_limit_with_one_flag_keeps_the_other_settings() {
 }
 
 #[test]
+fn delete_limit_of_zero_with_unfinished_job_is_rejected() {
+    let cluster = Cluster::of_one();
+    piped(&cluster, "limit set db 0");
+    piped(&cluster, "submit --limit db -- true");
+
+    let output = bash(&cluster, "raftq limit delete db");
+    assert_eq!(output.code, 1);
+    assert!(output.stderr.contains("`raftq limit set db MAX`"), "{}", output.stderr);
+    assert_view(&cluster, "limit show db", &["db - 0 unlimited full\n"]);
+
+    piped(&cluster, "cancel 1");
+    assert_view(&cluster, "limit delete db", &["db - unlimited unlimited\n"]);
+}
+
+#[test]
 fn show_user_text_on_terminal_prints_no_control_characters() {
     let cluster = Cluster::of_one();
     let command = r"printf '\033[2J\007boom\n' >&2; exit 1";

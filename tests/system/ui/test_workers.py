@@ -159,6 +159,23 @@ def test_edit_limit_sets_rate_and_delay(page: Page, node: Node) -> None:
     assert node.get("limits/smtp")["rate"] == "100/m"
 
 
+def test_clear_maximum_of_zero_with_unfinished_job_is_rejected(page: Page, node: Node) -> None:
+    node.request("PUT", "limits/database", {"max": 0})
+    node.submit_delayed(limits=["database"])
+    page.open("workers")
+
+    page.click(".limits button", "Edit")
+    page.fill_dialog("Maximum", "\n")
+    page.see("dialog [role=alert]", "would keep blocking its unfinished jobs")
+    assert "removed" not in node.get("limits/database")
+
+    page.fill_dialog("Maximum", "2\n")
+    page.see(".limits", "0 of 2 running")
+    page.click(".limits button", "Edit")
+    page.fill_dialog("Maximum", "\n")
+    page.see(".limits", "0 of 2 running", "removed once its jobs have finished")
+
+
 def test_list_100000_limits_shows_busiest_and_finds_any(page: Page) -> None:
     script = """
       const limit = (_, index) => ({ name: `customer-${index}`, max: 2, running: Number(index === 99_999) });
