@@ -178,8 +178,33 @@ export function defineJobWith(defaults: Omit<JobOptions, "unique">): typeof defi
 }
 
 /** Returns the payload as the schema converts it, or throws an `invalid` error. */
-export async function parsePayload(schema: PayloadSchema<unknown, unknown>, payload: unknown): Promise<unknown> {
-  const validation = await schema["~standard"].validate(payload);
+async function parsePayload(schema: PayloadSchema<unknown, unknown>, payload: unknown): Promise<unknown> {
+  return valueOf(await schema["~standard"].validate(payload));
+}
+
+/**
+ * Fails with `wrap` of an `invalid` error if the schema rejects the payload. Only an asynchronous schema yields a promise.
+ * Await nothing else, because an `await` lets the submitter change the payload before it is encoded.
+ */
+export function checkPayload(
+  schema: PayloadSchema<unknown, unknown> | undefined,
+  payload: unknown,
+  wrap: (error: unknown) => unknown = (error) => error,
+): Promise<unknown> | undefined {
+  const fail = (error: unknown): never => {
+    throw wrap(error);
+  };
+  try {
+    const validation = schema?.["~standard"].validate(payload);
+    if (validation && "then" in validation) return validation.then(valueOf).catch(fail);
+    if (validation) valueOf(validation);
+    return undefined;
+  } catch (error) {
+    return fail(error);
+  }
+}
+
+function valueOf(validation: Validation<unknown>): unknown {
   if (!validation.issues) return validation.value;
 
   const problems = validation.issues.map(({ message, path = [] }) => {

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { defineJob, PermanentError, Snooze } from "raftq";
 import { startNode, TestRaftq } from "raftq/testing";
+import { z } from "zod";
 import { aborted } from "./support/until.js";
 
 const REFUSAL = { code: "unsupported", message: /startNode/ };
@@ -22,6 +23,33 @@ test("submit_without_a_worker_records_a_copy_of_the_payload", async () => {
     raftq.jobs(ping).map((job) => [job.status, job.payload]),
     [["queued", { at: "1970-01-01T00:00:00.000Z" }]],
   );
+});
+
+test("submit_payload_with_a_schema_changed_after_the_call_keeps_its_value", async () => {
+  const save = defineJob("save", { schema: z.object({ rows: z.array(z.number()), at: z.coerce.date() }) });
+  const submitters = [
+    (raftq, payload) => raftq.submit(save, payload),
+    (raftq, payload) => raftq.submitAll([save.with(payload)]),
+    (raftq, payload) => raftq.submitEach([save.with(payload)]),
+  ];
+  for (const submit of submitters) {
+    for (const raftq of [new TestRaftq(), new TestRaftq().use((_, next) => next())]) {
+      const rows = [1, 2];
+      const submitted = submit(raftq, { rows, at: new Date(0) });
+      rows.length = 0;
+      await submitted;
+      assert.deepEqual(raftq.jobs(save)[0].payload.rows, [1, 2]);
+    }
+  }
+});
+
+test("submit_asynchronous_schema_checks_the_payload_and_its_json", async () => {
+  const raftq = new TestRaftq();
+  const define = (schema) => defineJob("remind", { schema: schema.refine(async (at) => at.getTime() > 0) });
+  await assert.rejects(raftq.submit(define(z.coerce.date()), new Date(0)), { code: "invalid" });
+  await assert.rejects(raftq.submit(define(z.date()), new Date(1)), { code: "invalid", message: /conversion to JSON/ });
+  await raftq.submit(define(z.coerce.date()), new Date(1));
+  assert.equal(raftq.jobs().length, 1);
 });
 
 test("drain_two_workers_runs_the_jobs_that_handlers_submit", async () => {

@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import type { Api } from "../api.js";
-import { type JobRequest, parseDecodedPayload, parsePayload } from "../definition.js";
+import { checkPayload, type JobRequest } from "../definition.js";
 import { messageOf } from "../errors.js";
 import { Job } from "../job.js";
 import { copyJson } from "../json.js";
@@ -70,8 +70,8 @@ export class Submitter {
       for (const item of items) {
         try {
           item.draft = createDraft(item.request);
-          const { schema } = item.request.definition;
-          if (schema) await parsePayload(schema, item.draft.payload);
+          const check = checkPayload(item.request.definition.schema, item.draft.payload);
+          if (check) await check;
         } catch (reason) {
           if (settings.atomic) throw reason;
           item.outcome = { status: "rejected", reason };
@@ -98,8 +98,8 @@ export class Submitter {
   async prepareChildren(requests: readonly JobRequest[]): Promise<string[]> {
     const jobs = requests.map((request) => createDraft(request));
     for (const [index, draft] of jobs.entries()) {
-      const schema = requests[index]?.definition.schema;
-      if (schema) await parsePayload(schema, draft.payload);
+      const check = checkPayload(requests[index]?.definition.schema, draft.payload);
+      if (check) await check;
     }
 
     const positions = new Map(requests.map((request, position) => [request, position]));
@@ -109,7 +109,10 @@ export class Submitter {
         return offset < 0 ? offset : undefined;
       });
     return this.#intercept({ operation: "batch", jobs }, async () => {
-      for (const [index, draft] of jobs.entries()) await checkDecodedPayload(draft, requests[index]);
+      for (const [index, draft] of jobs.entries()) {
+        const check = checkDecodedPayload(draft, requests[index]);
+        if (check) await check;
+      }
       return jobs.map(encode);
     });
   }
@@ -121,11 +124,10 @@ export class Submitter {
   ): Promise<T> {
     return this.api.track(async () => {
       const draft = createDraft(request);
-      const { schema } = request.definition;
-      if (schema) await parsePayload(schema, draft.payload);
-      const checkAndSend = schema
-        ? () => checkDecodedPayload(draft, request).then(() => send(draft))
-        : () => send(draft);
+      const check = checkPayload(request.definition.schema, draft.payload);
+      if (check) await check;
+      const checkAndSend = (): Promise<T> =>
+        checkDecodedPayload(draft, request)?.then(() => send(draft)) ?? send(draft);
       // Each promise costs several calls of the async hooks once the process runs a worker or a tracer.
       if (this.middleware.length === 0) return await checkAndSend();
       return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, checkAndSend);
@@ -149,7 +151,8 @@ export class Submitter {
     for (const item of items) {
       if (!item.draft || item.outcome) continue;
       try {
-        if (item.request.definition.schema) await checkDecodedPayload(item.draft, item.request);
+        const check = checkDecodedPayload(item.draft, item.request);
+        if (check) await check;
         specs.push(encodeDraft(item.draft, offsetOf));
         positions.set(item.request, sent.length);
         sent.push(item);
@@ -183,15 +186,16 @@ export class Submitter {
 }
 
 /** Throws if the schema would reject the payload as the worker decodes it. A payload that middleware has replaced is exempt. */
-async function checkDecodedPayload({ payload }: JobDraft, request: JobRequest | undefined): Promise<void> {
+function checkDecodedPayload({ payload }: JobDraft, request: JobRequest | undefined): Promise<unknown> | undefined {
   const schema = request?.definition.schema;
-  if (!schema || payload !== request.payload) return;
+  // The worker restores `undefined`, which the schema has already accepted.
+  if (!schema || payload !== request.payload || payload === undefined) return undefined;
 
   const decoded = copyJson(payload, "payload");
-  if (isDeepStrictEqual(decoded, payload)) return;
-  await parseDecodedPayload(schema, decoded).catch((error: unknown) => {
+  if (isDeepStrictEqual(decoded, payload)) return undefined;
+  return checkPayload(schema, decoded, (error) => {
     const problem = `it does not match its schema after conversion to JSON (${messageOf(error)})`;
-    throw invalid("payload", `${problem}; use a schema that converts the value, such as z.coerce.date()`, error);
+    return invalid("payload", `${problem}; use a schema that converts the value, such as z.coerce.date()`, error);
   });
 }
 
