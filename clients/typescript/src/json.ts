@@ -17,7 +17,7 @@ const LONG_DIGIT_RUN = new RegExp("\\d".repeat(16));
 const LONG_INTEGER = /(?<![\d.])\d{16}/;
 const MAX_NESTING = 100;
 /** `JSON.stringify` escapes only the surrogates that have no partner. */
-const ESCAPE = /\\(?:(ud[89a-f])|.)/g;
+const ESCAPE = /\\(?:(ud[89a-f]..)|.)/g;
 const INTEGER = /^-?\d+$/;
 
 /** Encodes `value`, and throws an `invalid` error that names `field` if JSON would lose data. */
@@ -40,6 +40,11 @@ export function checkStorable(json: string, field: string): void {
     if (character === "[" || character === "{") depth += 1;
     if (depth > MAX_NESTING) throw invalid(field, `arrays and objects can be nested at most ${MAX_NESTING} deep`);
   }
+}
+
+/** Replaces each half of a surrogate pair in encoded JSON with U+FFFD. */
+export function toWellFormedJson(json: string): string {
+  return json.replace(ESCAPE, (escape, surrogate: string | undefined) => (surrogate ? "\ufffd" : escape));
 }
 
 /** Decodes `text`. An integer that a `number` cannot hold exactly becomes a `bigint`. */

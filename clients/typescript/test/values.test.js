@@ -88,6 +88,27 @@ test("send_values_with_a_documented_conversion_arrive_converted", async (t) => {
   assert.deepEqual(await sendThroughEveryChannel(t, sent), Array(4).fill(expected));
 });
 
+test("progress_with_half_a_surrogate_pair_keeps_the_checkpoint_and_the_stream", async (t) => {
+  const { raftq, flow } = startWorkflow(t, cluster, (job) => {
+    if (job.attempt > 1) return job.checkpoint;
+    job.emit("token");
+    job.saveCheckpoint(7);
+    job.progress("\\ud83d \ud83d");
+    throw new Error("try again");
+  });
+  const job = await raftq.submit(flow, null, { retries: 1, backoff: NO_BACKOFF });
+  assert.equal(await job.result(), 7);
+  assert.equal((await Array.fromAsync(job.stream()))[0].value, "token");
+});
+
+test("save_checkpoint_unstorable_value_throws", async (t) => {
+  const { raftq, flow } = startWorkflow(t, cluster, (job) => {
+    for (const value of [LOSSY.halfPair, LOSSY.deep])
+      assert.throws(() => job.saveCheckpoint(value), { code: "invalid" });
+  });
+  await (await raftq.submit(flow, null)).result();
+});
+
 test("send_lossy_payload_or_signal_throws", async (t) => {
   const { raftq, flow } = startWorkflow(t, cluster, assert.fail);
   const job = await raftq.submit(flow, null, { delayMs: 3_600_000 });

@@ -4,7 +4,7 @@ import { format } from "node:util";
 import type { Api } from "../api.js";
 import { type JobDefinition, parseDecodedPayload } from "../definition.js";
 import { hasCode, RaftqError } from "../errors.js";
-import { checkStorable, encodeJson } from "../json.js";
+import { checkStorable, encodeJson, toWellFormedJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { withQuery } from "../request.js";
 import { type JobOutcome, readOutcomes } from "../results.js";
@@ -157,7 +157,6 @@ export class Attempt implements ActiveJob {
   };
   readonly emit = (value: unknown): void => {
     const valueJson = encodeWithinLimit("value", value);
-    checkStorable(valueJson, "value");
     const action = this.#run?.currentAction;
     // A step that has timed out or lost a race must not mix its values with those of its successor.
     if (action?.abortReason && !action.isRunning) return;
@@ -493,8 +492,12 @@ function describeFailure(thrown: unknown): Pick<FailureOutcome, "error" | "summa
   return { error: isFromClient ? summary : describeError(thrown), summary };
 }
 
+/** These values share a lease call, and the cluster would reject the whole call for one that it cannot store. */
 function encodeWithinLimit(field: keyof typeof MAX_BYTES, value: unknown): string {
-  const json = encodeJson(value, field);
+  const encoded = encodeJson(value, field);
+  // Like a log line, progress is only for display, so a text that was cut inside an emoji must not fail the job.
+  const json = field === "progress" ? toWellFormedJson(encoded) : encoded;
+  checkStorable(json, field);
   if (Buffer.byteLength(json) <= MAX_BYTES[field]) return json;
   const message = `cannot save the ${field}: its JSON exceeds ${MAX_BYTES[field]} bytes; store large data elsewhere`;
   throw new RaftqError("too_large", message, { details: { field } });
