@@ -35,17 +35,32 @@ def test_undos_of_steps_with_large_results_all_run_in_a_child_process(app: App, 
     assert (tmp_path / "effects").read_text().split() == ["900000", "900000"]
 
 
-def test_undo_that_only_describes_a_call_fails_job_and_holds_back_earlier_undos(flows: Flows) -> None:
+@pytest.mark.parametrize("is_list", [False, True])
+def test_undo_that_only_describes_a_call_fails_job_and_holds_back_earlier_undos(flows: Flows, *, is_list: bool) -> None:
     refund = flows.define(int)
 
     def order() -> None:
         task = current_task()
         task.step("reserve", int, undo=lambda: flows.effect("release"))
-        task.step("charge", int, undo=refund.with_args)
+        task.step("charge", int, undo=lambda: [refund.with_args()] if is_list else refund.with_args())
         task.step("ship", sold_out)
 
     assert "its undo returns a call" in failure(flows.start(order)).error
     assert flows.effects == []
+
+
+def test_undo_that_returns_a_list_of_coroutines_runs_them_before_earlier_undos(flows: Flows) -> None:
+    async def unbook(item: str) -> None:
+        flows.effect(item)
+
+    async def order() -> None:
+        steps = current_task().aio
+        await steps.step("reserve", int, undo=lambda: flows.effect("release"))
+        await steps.step("book", lambda: ["a", "b"], undo=lambda result: [unbook(item) for item in result])
+        await steps.step("ship", sold_out)
+
+    assert failure(flows.start(order)).reason == "step_failed"
+    assert flows.effects == ["a", "b", "release"]
 
 
 @pytest.mark.parametrize("method", ["step", "call", "all"])

@@ -193,6 +193,35 @@ describe("deploys", { concurrency: true }, () => {
     assert.deepEqual(undone, []);
   });
 
+  test("undo_that_only_returns_an_array_of_requests_fails_the_job", async (t) => {
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      await job.step("book", () => ["a", "b"], { undo: (items) => items.map((item) => flow.with(item)) });
+      await job.step("ship", decline);
+    });
+    await assert.rejects((await raftq.submit(flow)).result(), { error: /its undo returns a request/ });
+  });
+
+  test("undo_that_returns_an_array_of_promises_awaits_all_and_fails_with_their_error", async (t) => {
+    const undone = [];
+    const unbook = async (item) => {
+      if (item === "a") throw new Error("no refund");
+      await stat(".");
+      undone.push(item);
+    };
+    const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+      await job.step("reserve", nothing, { undo: () => undone.push("reserve") });
+      await job.step("book", () => ["a", "b"], { undo: (items) => items.map(unbook) });
+      await job.step("ship", decline);
+    });
+    await assert.rejects((await raftq.submit(flow)).result(), { error: /no refund/ });
+    assert.deepEqual(undone, ["b"]);
+  });
+
+  test("step_that_only_returns_a_request_fails", async (t) => {
+    const { raftq, flow } = startWorkflow(t, cluster, (job) => job.step("mail", () => flow.with("mail")));
+    await assert.rejects((await raftq.submit(flow)).result(), { error: /a request runs nothing/ });
+  });
+
   test("await_step_that_lost_a_race_diverges_instead_of_undoing", async (t) => {
     const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
       const steps = { approval: job.waitFor("approval"), limit: job.sleep("limit", 1) };

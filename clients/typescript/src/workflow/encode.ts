@@ -1,7 +1,7 @@
 /** Checks the arguments of steps, and encodes steps for lease calls. */
 
 import { createHash } from "node:crypto";
-import type { JobRequest } from "../definition.js";
+import { JobDefinition, type JobRequest } from "../definition.js";
 import { isError, RaftqError } from "../errors.js";
 import { checkStorable, copyJson, encodeJson, isRecord } from "../json.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
@@ -96,7 +96,13 @@ function encodeSorted(value: unknown): string {
   return `{${keys.map((key) => `${JSON.stringify(key)}:${encodeSorted(value[key])}`).join()}}`;
 }
 
+/** Whether code has returned the description of a job, alone or in an array, instead of submitting it. */
+export function hasRequest(returned: unknown): boolean {
+  return [returned].flat().some((item) => (item as JobRequest | undefined)?.definition instanceof JobDefinition);
+}
+
 export function encodeSuccess(name: string, result: unknown, wallMs: number): EncodedStep {
+  if (hasRequest(result)) throw invalid("result", "a request runs nothing; pass it to job.child or job.all");
   const resultJson = encodeJson(result, "result");
   if (Buffer.byteLength(resultJson) > MAX_RESULT_BYTES) {
     throw new RaftqError("too_large", "its result exceeds 2 MiB; store large data elsewhere");

@@ -1,9 +1,8 @@
 /** Collects the undos that the handler's calls supply, and puts them in order. */
 
-import { JobDefinition, type JobRequest } from "../definition.js";
 import type { UndoOptions } from "../worker/handler.js";
 import { StepAction } from "./action.js";
-import { undoName } from "./encode.js";
+import { hasRequest, undoName } from "./encode.js";
 import { decodeForUndo, type StepHistory } from "./history.js";
 import { misuse } from "./rules.js";
 
@@ -38,7 +37,7 @@ export class Undos {
 
     const code = async (): Promise<void> => {
       const returned = await undo((stored && decodeForUndo(stored)) as never);
-      if ((returned as JobRequest | undefined)?.definition instanceof JobDefinition) {
+      if (hasRequest(Array.isArray(returned) ? await settleAll(returned) : returned)) {
         throw misuse(
           `cannot undo step "${name}": its undo returns a request, which runs nothing; pass it to submitAll`,
         );
@@ -57,4 +56,12 @@ export class Undos {
       .map(({ action }) => action);
     return this.remaining.pop();
   }
+}
+
+/** Awaits what `items.map(async ...)` has started. A failure also waits for the others, which a retry must not overlap. */
+async function settleAll(items: unknown[]): Promise<unknown[]> {
+  return (await Promise.allSettled(items)).map((item) => {
+    if (item.status === "rejected") throw item.reason;
+    return item.value;
+  });
 }

@@ -94,12 +94,15 @@ def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Awai
     undo = Step(f"undo({step.name})", "run", None)
     started_at = now()
     arguments = {"result": _result_of(run, step)} if step.undo_takes_result else {}
-    result = None
+    items: list[Any] = []
     try:
         with run.inside(undo):
             result = function(**arguments)
             if inspect.isawaitable(result):
                 result = wait(result)
+            # The undo of several children often returns a comprehension, whose coroutines nothing else would run.
+            items = list(result) if isinstance(result, (list, tuple)) else [result]
+            items = [wait(item) if inspect.isawaitable(item) else item for item in items]
     except Suspended:
         undo.has_nested_step = True
     except SystemExit as error:
@@ -107,7 +110,7 @@ def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Awai
 
     if undo.has_nested_step:
         raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: its undo calls a step; use plain code there", retryable=False)
-    if isinstance(result, ChildJob):
+    if any(isinstance(item, ChildJob) for item in items):
         cause = "its undo returns a call, which runs nothing; call the function, or submit it with `delay`"
         raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: {cause}", retryable=False)
     if run.may_have_stopped_partway:
