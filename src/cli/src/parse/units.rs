@@ -193,14 +193,17 @@ pub fn parse_until(text: &str) -> Result<u64, String> {
     span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("invalid time '{text}': {PAST_FORMS}"))
 }
 
-/// Milliseconds since 1970, from `2026-11-21T18:00:00Z`, `2026-11-21 18:00` (local time), `18:00`, `tomorrow 6:00`, or the number
-/// itself.
+/// Milliseconds since 1970, from `2026-11-21T18:00:00Z`, `2026-11-21 18:00` (local time), `18:00`, `tomorrow 6:00`, or a Unix
+/// timestamp in seconds or milliseconds.
 pub fn parse_wall_time(text: &str) -> Result<u64, String> {
     if let Some(milliseconds) = parse_unix_seconds(text) {
         return Ok(milliseconds);
     }
-    if let Ok(number) = text.parse() {
-        return Ok(number);
+    let invalid = || format!("invalid time '{text}': expected a time such as 18:00, tomorrow 6:00 or 2026-11-21T18:00");
+    if let Ok(number) = text.parse::<u64>() {
+        // As milliseconds, `1800` and `20261121` would fall in 1970.
+        let is_timestamp = number == 0 || (1_000_000_000_000..10_000_000_000_000).contains(&number);
+        return is_timestamp.then_some(number).ok_or_else(invalid);
     }
     let local = || {
         text.parse::<civil::DateTime>().ok()?.to_zoned_datetime(TimeZone::system()).ok().map(|time| time.timestamp())
@@ -208,9 +211,7 @@ pub fn parse_wall_time(text: &str) -> Result<u64, String> {
     let time = text.parse::<Timestamp>().ok().or_else(local);
     let milliseconds = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     let future_span = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
-    milliseconds.or_else(future_span).ok_or_else(|| {
-        format!("invalid time '{text}': expected a time such as 18:00, tomorrow 6:00 or 2026-11-21T18:00")
-    })
+    milliseconds.or_else(future_span).ok_or_else(invalid)
 }
 
 /// A time in the local time zone, to the second.
@@ -325,6 +326,15 @@ mod tests {
     }
 
     #[test]
+    fn number_that_is_no_timestamp_is_rejected() {
+        for text in ["17", "1800", "20261121", "202611211800", "20261121180000"] {
+            for parsed in [parse_wall_time(text), parse_since(text), parse_until(text)] {
+                assert!(parsed.is_err_and(|message| message.starts_with("invalid time")), "{text}");
+            }
+        }
+    }
+
+    #[test]
     fn times_parse_and_format() {
         assert_eq!(parse_wall_time("2026-11-21T18:00:00Z"), Ok(1_795_284_000_000));
         assert_eq!(parse_wall_time("1795284000000"), Ok(1_795_284_000_000));
@@ -332,7 +342,6 @@ mod tests {
         assert_eq!(parse_wall_time("1795284000.25"), Ok(1_795_284_000_250));
         assert_eq!(parse_wall_time("1795284000.123456789"), Ok(1_795_284_000_123));
         assert_eq!(parse_wall_time("0"), Ok(0));
-        assert_eq!(parse_wall_time("17"), Ok(17));
 
         assert!(parse_wall_time("2026-11-21T18:00").is_ok());
         assert!(parse_wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));

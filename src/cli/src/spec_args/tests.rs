@@ -96,7 +96,7 @@ fn conflicting_flags_are_rejected() {
         "--shell ls -- ls",
         "--args {} --sleep 1",
         "--kind k --args nonsense",
-        "--delay 1 --run-at 5 --sleep 1",
+        "--delay 1 --run-at 18:00 --sleep 1",
         "-d x --sleep 1",
         "-d 17:finished --sleep 1",
         "-g day -d group:night --sleep 1",
