@@ -78,9 +78,7 @@ impl ReferenceTime {
         let (last, others) = words.split_last()?;
         match (parse_time_of_day(last), others) {
             (Some((time, length_ms)), []) => self.resolve_time(time, length_ms, toward),
-            (Some((time, length_ms)), day) => {
-                self.to_unix_ms(self.parse_date(day, toward)?, time).map(|at| at..at + length_ms)
-            }
+            (Some((time, length_ms)), day) => self.resolve_time_on(day, time, toward).map(|at| at..at + length_ms),
             (None, _) => self.parse_day(&words, toward).or_else(|| self.parse_relative(&text, toward)),
         }
     }
@@ -114,6 +112,19 @@ impl ReferenceTime {
         Some(at..at + length_ms)
     }
 
+    /// Returns a time on a day. Toward the future, `friday 9:00` means next week once that time has passed today.
+    fn resolve_time_on(&self, day: &[&str], time: Time, toward: Direction) -> Option<u64> {
+        let now = u64::try_from(self.now.timestamp().as_millisecond()).ok()?;
+        let date = self.parse_date(day, toward)?;
+        let at = self.to_unix_ms(date, time)?;
+        match day {
+            [name] if toward == Direction::Future && at < now && parse_weekday(name).is_some() => {
+                self.to_unix_ms(date.nth_weekday(1, date.weekday()).ok()?, time)
+            }
+            _ => Some(at),
+        }
+    }
+
     fn to_unix_ms(&self, date: Date, time: Time) -> Option<u64> {
         let at = DateTime::from_parts(date, time).to_zoned_datetime(self.now.time_zone().clone()).ok()?;
         u64::try_from(at.timestamp().as_millisecond()).ok()
@@ -127,11 +138,10 @@ impl ReferenceTime {
             ["tomorrow"] => today.tomorrow().ok(),
             [day] if day.contains('-') => day.parse().ok(),
             [name] => {
-                let is_named = |(full, _): &&(&str, Weekday)| *full == *name || full[..3] == **name;
-                let (_, weekday) = WEEKDAYS.iter().find(is_named)?;
-                let is_today = today.weekday() == *weekday;
+                let weekday = parse_weekday(name)?;
+                let is_today = today.weekday() == weekday;
                 let away = if toward == Direction::Past { -1 } else { 1 };
-                if is_today { Some(today) } else { today.nth_weekday(away, *weekday).ok() }
+                if is_today { Some(today) } else { today.nth_weekday(away, weekday).ok() }
             }
             [first_word, second_word] => self.parse_day_of_month(first_word, second_word, None, toward),
             [first_word, second_word, year] => {
@@ -187,6 +197,11 @@ impl ReferenceTime {
 fn instant_span(at: Timestamp) -> Option<Range<u64>> {
     let at = u64::try_from(at.as_millisecond()).ok()?;
     Some(at..at + 1)
+}
+
+/// Parses `monday` or `mon`.
+fn parse_weekday(name: &str) -> Option<Weekday> {
+    WEEKDAYS.into_iter().find(|(full, _)| *full == name || full[..3] == *name).map(|(_, weekday)| weekday)
 }
 
 /// Parses `6:10` or `06:10:30`, and returns the time with its precision in milliseconds.
@@ -264,6 +279,10 @@ mod tests {
             ("2h", at("2026-12-24 14:06:00")),
             ("tomorrow", day("2026-12-25")),
             ("monday", day("2026-12-28")),
+            ("monday 9:00", minute("2026-12-28 09:00")),
+            ("thursday 18:00", minute("2026-12-24 18:00")),
+            ("thursday 9:00", minute("2026-12-31 09:00")),
+            ("today 9:00", minute("2026-12-24 09:00")),
             ("21 dec", day("2027-12-21")),
         ] {
             assert_eq!(span(text, Direction::Future), Some(expected), "{text}");
