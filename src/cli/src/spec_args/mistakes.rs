@@ -26,6 +26,12 @@ impl JobArgs {
                 "the program would receive `{argument}` as it is, because only a shell expands variables; use --shell"
             )));
         }
+        if let Some(path) = self.stdout.iter().chain(&self.stderr).find(|path| names_raftq_variable(path)) {
+            return Err(CliError::usage(format!(
+                "cannot write to `{path}`: only a shell expands variables; write %j for the job ID or %a for the \
+                 index, or redirect with `>` in --shell"
+            )));
+        }
         if self.body.as_deref() == Some("-") {
             return Err(CliError::usage("invalid --body: for standard input, use --body @-; for the text, --text -"));
         }
@@ -45,5 +51,9 @@ fn unexpanded_variable(command: &[String]) -> Option<&String> {
         return None;
     }
     let mut words = command.iter().filter(|argument| !argument.contains(char::is_whitespace));
-    words.find(|word| word.contains("$RAFTQ_") || word.contains("${RAFTQ_"))
+    words.find(|word| names_raftq_variable(word))
+}
+
+fn names_raftq_variable(text: &str) -> bool {
+    text.contains("$RAFTQ_") || text.contains("${RAFTQ_")
 }

@@ -133,6 +133,8 @@ fn flags_that_would_be_misread_are_rejected() {
     for (line, part) in [
         ("--time 1:00:00 -- true", "--time-limit"),
         ("--body -", "--body @-"),
+        ("--stdout 'out-$RAFTQ_INDEX' -- true", "%a for the index"),
+        ("--stderr 'logs/${RAFTQ_JOB_ID}.err' --shell true", "%j for the job ID"),
         ("-- ./fit '$RAFTQ_INDEX'", "use --shell"),
         ("-- ./fit '--out=part-${RAFTQ_INDEX}.csv'", "use --shell"),
         (r"-- date -u '+\%F'", "only cron"),
