@@ -56,7 +56,7 @@ use self::{
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
     output::{ColorWhen, Console},
-    parse::{completion, implicit_separator, suggestions, units},
+    parse::{completion, implicit_separator, period, suggestions, units},
     requests::{cluster_id_check, credential_store, token_expiry, token_source},
     subcommands::Command,
 };
@@ -228,6 +228,7 @@ fn run_command(mut global_args: GlobalArgs, output: Console, command: Command) -
 /// Parses a command line that starts with the program's name.
 fn parse_words(words: &[OsString]) -> Result<Cli, clap::Error> {
     let arguments = words.get(1..).unwrap_or_default();
+    period::check(words)?;
     Cli::try_parse_from(words).or_else(|error| implicit_separator::insert_separator(error, arguments))
 }
 

@@ -4,6 +4,7 @@ pub mod completion;
 pub mod field_assignment;
 pub mod implicit_separator;
 pub mod input;
+pub mod period;
 pub mod removed;
 pub mod resources;
 pub mod selector;
