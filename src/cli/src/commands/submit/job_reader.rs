@@ -215,6 +215,11 @@ impl CommandLineReader {
                         "a tab and JSON options follow the command, as for `wr add`; use flags or --file instead";
                     return Err(SyntaxError { line: first, message: message.to_owned() });
                 }
+                if only_changes_shell(&command) {
+                    let message = "`cd`, `export` or an assignment alone has no effect, because each line runs in its \
+                                   own shell; use --cwd or --env, or join it to a command with `&&`";
+                    return Err(SyntaxError { line: first, message: message.to_owned() });
+                }
                 return Ok(Some((first, command)));
             }
         }
@@ -266,6 +271,16 @@ fn has_json_options(line: &str) -> bool {
     line.trim().rsplit_once('\t').and_then(|(_, last)| object(last)).is_some_and(|options| !options.is_empty())
 }
 
+/// Whether the line is only `cd`, `export` or assignments. An operator or a substitution could run a command.
+fn only_changes_shell(line: &str) -> bool {
+    let is_name =
+        |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
+    let is_assignment = |word: &str| word.split_once('=').is_some_and(|(name, _)| is_name(name));
+    let is_setting =
+        matches!(line.split_whitespace().next(), Some("cd" | "export")) || line.split_whitespace().all(is_assignment);
+    is_setting && !line.contains([';', '&', '|', '<', '>', '(', '`'])
+}
+
 /// Whether the line ends with an odd number of `\`. A comment is never continued.
 fn is_continued(line: &str) -> bool {
     let slashes = line.bytes().rev().take_while(|byte| *byte == b'\\').count();
@@ -306,6 +321,17 @@ mod tests {
         assert!(lines.next().is_ok());
         assert!(lines.next().is_ok());
         assert_eq!(lines.next().map_err(|failed| failed.line), Err(3));
+    }
+
+    #[test]
+    fn read_line_that_only_changes_its_shell_fails() {
+        let read = |text: &'static str| CommandLineReader::new(Box::new(Cursor::new(text))).next();
+        for text in ["cd sub", "  export X=1", "X=1 Y=$HOME/y"] {
+            assert!(read(text).is_err_and(|failed| failed.message.contains("own shell")), "{text}");
+        }
+        for text in ["cd sub && make", "export X=1; make", "X=1 make Y=2", "X=$(make)", "cdo info", "./lr=1/run"] {
+            assert!(read(text).is_ok(), "{text}");
+        }
     }
 
     #[test]
