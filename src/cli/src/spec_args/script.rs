@@ -20,6 +20,8 @@ use crate::context::CliContext;
 const HEAD_BYTES: u64 = 64 << 10;
 /// Programs other than shells that take a script as an argument, without version suffixes.
 const INTERPRETERS: [&str; 6] = ["python", "perl", "ruby", "node", "julia", "Rscript"];
+/// The extensions of their scripts.
+const EXTENSIONS: [&str; 9] = ["py", "pl", "rb", "js", "mjs", "cjs", "ts", "jl", "R"];
 
 #[derive(Clone, Debug)]
 pub struct Script {
@@ -65,6 +67,12 @@ impl Script {
             return Err(format!("{name} has Windows line endings, which a shell misreads; convert it with dos2unix"));
         }
 
+        if self.is_run_by_shell && self.is_in_other_language() {
+            return Err(format!(
+                "a shell would run {name}, because it has no #! line; add one, or put its interpreter before it"
+            ));
+        }
+
         let options = sbatch_options(&self.head);
         if options.is_empty() {
             return Ok(());
@@ -74,6 +82,14 @@ impl Script {
              ##SBATCH or run the script through --shell",
             options.join(", ")
         ))
+    }
+
+    /// A script without `#!` can still start as shell code that passes the file to its interpreter with `exec`.
+    fn is_in_other_language(&self) -> bool {
+        let extension = self.path.extension().and_then(std::ffi::OsStr::to_str).unwrap_or_default();
+        EXTENSIONS.iter().any(|known| known.eq_ignore_ascii_case(extension))
+            && !self.head.starts_with("#!")
+            && !(self.head.contains("exec") && self.head.contains("$0"))
     }
 
     /// Warns if a job older than `id` was submitted before the script's last change and is still waiting. Examines one
@@ -136,6 +152,26 @@ mod tests {
             "#!/bin/sh\n#SBATCH --array=1-3 -J x # not -this\n##SBATCH --off\n#SBATCH --gres=gpu:1 -J y\nls -l\n";
         assert_eq!(sbatch_options(script), ["--array", "-J", "--gres"]);
         assert_eq!(sbatch_options("sbatch <<END\n#SBATCH --mem=4G\nEND\n"), [""; 0]);
+    }
+
+    #[test]
+    fn run_other_language_in_shell_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        for (name, text) in [("fit.R", "x <- 1\n"), ("job.sh", "true\n"), ("job.js", "#!/usr/bin/env node\n")] {
+            std::fs::write(directory.path().join(name), text).unwrap();
+        }
+        for (line, is_valid) in [
+            ("sh ./fit.R", false),
+            ("./fit.R", false),
+            ("Rscript fit.R", true),
+            ("sh ./job.sh", true),
+            ("./job.js", true),
+            ("bash -c ./job.js", true),
+        ] {
+            let argv: Vec<String> = line.split(' ').map(str::to_owned).collect();
+            let script = Script::find(&argv, directory.path().to_str().unwrap()).expect(line);
+            assert_eq!(script.check().is_ok(), is_valid, "{line}");
+        }
     }
 
     #[test]
