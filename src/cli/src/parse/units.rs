@@ -208,7 +208,8 @@ pub fn parse_wall_time(text: &str) -> Result<u64, String> {
     let local = || {
         text.parse::<civil::DateTime>().ok()?.to_zoned_datetime(TimeZone::system()).ok().map(|time| time.timestamp())
     };
-    let time = text.parse::<Timestamp>().ok().or_else(local);
+    // `date` and Git print a space before the offset.
+    let time = text.replace(" +", "+").replace(" -", "-").parse::<Timestamp>().ok().or_else(local);
     let milliseconds = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
     let future_span = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
     milliseconds.or_else(future_span).ok_or_else(invalid)
@@ -331,6 +332,14 @@ mod tests {
             for parsed in [parse_wall_time(text), parse_since(text), parse_until(text)] {
                 assert!(parsed.is_err_and(|message| message.starts_with("invalid time")), "{text}");
             }
+        }
+    }
+
+    #[test]
+    fn parse_time_with_space_before_offset_succeeds() {
+        for text in ["2026-11-21 20:00 +02:00", "2026-11-21 13:00:00 -0500"] {
+            assert_eq!(parse_wall_time(text), Ok(1_795_284_000_000), "{text}");
+            assert_eq!(parse_since(text), Ok(1_795_284_000_000), "{text}");
         }
     }
 
