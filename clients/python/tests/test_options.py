@@ -103,6 +103,18 @@ def test_chain_with_expired_step_fails(client: raftq.Client, node: Node) -> None
         pending.get(60)
 
 
+@pytest.mark.parametrize(("name", "meant"), [("crontab", "cron"), ("every", "every_ms"), ("every_s", "every_ms")])
+def test_misspelled_schedule_is_rejected(client: raftq.Client, name: str, meant: str) -> None:
+    typo: Any = {name: 60}
+    with pytest.raises(TypeError, match=f"did you mean {meant}"):
+        client.task("report", **typo)(lambda: None)
+
+
+def test_schedule_for_one_call_is_rejected(client: raftq.Client) -> None:
+    with pytest.raises(TypeError, match="cannot set cron for one call"):
+        client.task("report")(lambda: None).using(cron="@daily")
+
+
 def test_misspelled_option_warns_and_is_rejected_at_submission(client: raftq.Client, node: Node) -> None:
     typo: Any = {"retrys": 3}
     with pytest.warns(UserWarning, match="did you mean retries") as warnings:

@@ -230,7 +230,7 @@ class Function(Generic[P, T]):
 
     def using(self, **options: Unpack[FunctionOptions]) -> Function[P, T]:
         """Returns the function with overridden options, for example `send_mail.using(delay_ms=60_000).delay("ann", "hello")`."""
-        for name in ("retry_on", "kind", *(plain_kind.PER_CALL if "kind" in self.options else ())):
+        for name in ("retry_on", "kind", *FIELDS, *(plain_kind.PER_CALL if "kind" in self.options else ())):
             if name in options:
                 raise TypeError(f"cannot set {name} for one call: declare it in the decorator, as in @client.task({name}=...)")
         return type(self)(self.client, self.name, self.body, function_options.merge(self.options, options), (self, options))

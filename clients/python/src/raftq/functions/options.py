@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import difflib
 import hashlib
 import inspect
 import json
@@ -33,6 +34,9 @@ def validate(options: Mapping[str, Any]) -> dict[str, Any]:
         raise TypeError(f"cannot use compensate_on_cancel: {USE_UNDO}")
     unknown = unknown_field(options, FunctionOptions, Spec)
     if unknown is not None:
+        # A periodic function is never submitted by hand, so the cluster would not get to reject the option.
+        if meant := difflib.get_close_matches(unknown[0], ("cron", "every_ms"), n=1, cutoff=0.7):
+            raise TypeError(f"invalid option {unknown[0]}: unknown name; did you mean {meant[0]}?")
         # The function remains usable locally and in a worker, and a newer cluster might know the option.
         warnings.warn(f"the cluster may reject the option {unknown[0]}: {unknown[1]}", stacklevel=caller_level())
 
