@@ -4,7 +4,7 @@ use super::shell_commands::{self, Command, Variables, Word};
 use crate::spec_args::placeholders::SHELLS;
 
 /// Programs that run the command in their arguments.
-const WRAPPERS: [&str; 24] = [
+const WRAPPERS: [&str; 25] = [
     "command",
     "conda",
     "env",
@@ -27,8 +27,30 @@ const WRAPPERS: [&str; 24] = [
     "taskset",
     "time",
     "timeout",
+    "torchrun",
     "uv",
     "xargs",
+];
+/// Wrappers that also take a Python script as their command.
+const PYTHON_LAUNCHERS: [&str; 2] = ["torchrun", "uv"];
+/// Wrappers with few options, and those of their options that take a separate value that need not be a number.
+const VALUE_OPTIONS: [(&str, &[&str]); 5] = [
+    ("env", &["-a", "--argv0", "-C", "--chdir", "-u", "--unset"]),
+    ("setsid", &[]),
+    ("stdbuf", &["-e", "--error", "-i", "--input", "-o", "--output"]),
+    ("time", &["-f", "--format", "-o", "-ao", "-po", "-vo", "--output"]),
+    ("xargs", &["-a", "-d", "-E", "-I"]),
+];
+/// Common options of the other wrappers that take no value.
+const FLAGS: [&str; 8] = [
+    "--allow-run-as-root",
+    "--exact",
+    "--exclusive",
+    "--live-stream",
+    "--no-capture-output",
+    "--overlap",
+    "--oversubscribe",
+    "--unbuffered",
 ];
 /// Words that precede a command in shell text.
 const KEYWORDS: [&str; 9] = ["!", "{", "do", "elif", "else", "if", "then", "until", "while"];
@@ -70,7 +92,7 @@ const INTERPRETERS: [Interpreter; 8] = [
     },
     Interpreter { names: &["julia"], code_letters: "eE", value_options: &["-t", "--threads", "-p", "--procs", "-J"] },
     Interpreter { names: &["Rscript", "lua", "php", "octave", "gnuplot"], code_letters: "er", value_options: &["-d"] },
-    Interpreter { names: &["source", "", "tclsh", "torchrun"], code_letters: "", value_options: &[] },
+    Interpreter { names: &["source", "", "tclsh"], code_letters: "", value_options: &[] },
 ];
 
 struct Search<'v> {
@@ -153,26 +175,32 @@ impl Search<'_> {
         }
     }
 
-    /// Each wrapper has its own options, so a word after any option counts as its value, unless it looks like a program.
+    /// A word after an unknown option counts as its value, unless it looks like a program.
     fn wrapped_command(&mut self, wrapper: &str, arguments: &[Word], stdin: &[Word]) {
         // These two turn their standard input into arguments.
         let stdin = if matches!(wrapper, "parallel" | "xargs") { &[] } else { stdin };
+        let value_options = VALUE_OPTIONS.iter().find(|(known, _)| *known == wrapper).map(|(_, options)| *options);
         let mut follows_option = false;
         for (position, word) in arguments.iter().enumerate() {
             let word = word.as_deref().unwrap_or("0");
-            let is_interpreter = INTERPRETERS.iter().any(|known| known.names.contains(&name_of(word)));
-            let is_number = word.starts_with(|char: char| char.is_ascii_digit() || char == '{') && !word.contains('/');
-            let is_uv_script =
-                wrapper == "uv" && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py");
-            let is_value = follows_option && !word.starts_with("./") && !is_interpreter && !is_uv_script;
+            let name = name_of(word);
+            let is_interpreter =
+                PYTHON_LAUNCHERS.contains(&name) || INTERPRETERS.iter().any(|known| known.names.contains(&name));
+            let is_script = PYTHON_LAUNCHERS.contains(&wrapper)
+                && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py");
+            let is_number = word.starts_with(|char: char| char.is_ascii_digit() || char == '{')
+                && !word.contains('/')
+                && !is_script;
+            let is_program = word.starts_with("./") || is_interpreter || is_script;
+            let is_value = follows_option && (value_options.is_some() || !is_program);
 
             if word.starts_with('-') || word == "run" || is_assignment(word) || is_number || is_value {
                 let has_value = word.contains('=') || word.ends_with(|char: char| char.is_ascii_digit() || char == '}');
-                follows_option = match wrapper {
-                    "xargs" => matches!(word, "-a" | "-d" | "-E" | "-I"),
-                    _ => word.starts_with('-') && word != "--" && !has_value,
+                follows_option = match value_options {
+                    Some(options) => options.contains(&word),
+                    None => word.starts_with('-') && word != "--" && !has_value && !FLAGS.contains(&word),
                 };
-            } else if is_uv_script {
+            } else if is_script {
                 return self.add(word);
             } else {
                 return self.command(&arguments[position..], stdin);
@@ -289,6 +317,11 @@ mod tests {
             ("N=$RANDOM .venv/bin/python3.12 -u -W ignore fit.py data", "./.venv/bin/python3.12,./fit.py"),
             ("env A=1 timeout -k 5 1h srun -p gpu uv run fit.py", "./fit.py"),
             ("uv run --script a.py; uv run --with pandas --frozen b.py data.py", "./a.py,./b.py"),
+            ("uv run 01_clean.py; uv run {model}.py", "./01_clean.py,./{model}.py"),
+            ("torchrun --nproc_per_node 4 a.py; srun -l torchrun --nnodes $N --standalone b.py", "./a.py,./b.py"),
+            ("time -v bin/a; time -o ./log -p bin/b; time -v awk -f c", "./bin/a,./bin/b,./c"),
+            ("stdbuf -oL bin/a; stdbuf -o L /b; env -i -u X bin/c; setsid -w bin/d", "./bin/a,/b,./bin/c,./bin/d"),
+            ("srun -o logs/a --exclusive bin/a; conda run -p envs/b --no-capture-output bin/b", "./bin/a,./bin/b"),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
             ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl", "./fit.pl"),
