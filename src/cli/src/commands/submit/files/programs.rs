@@ -108,10 +108,17 @@ struct Search<'v> {
 pub fn programs_of(argv: Option<&[String]>, shell: Option<&str>, variables: Variables) -> Vec<String> {
     // A job's files are compared where it is submitted, so its home directory is the submitter's.
     let home = || std::env::home_dir()?.into_os_string().into_string().ok();
-    let with_home = |name: &str| variables(name).or_else(|| if name == "HOME" { home() } else { None });
+    let with_defaults = |name: &str| {
+        variables(name).or_else(|| match name {
+            "HOME" => home(),
+            // The search resolves this like any relative path, so it follows `cd`.
+            "PWD" => Some(".".to_owned()),
+            _ => None,
+        })
+    };
 
     let mut search =
-        Search { variables: &with_home, directory: Some(".".to_owned()), written: Vec::new(), found: Vec::new() };
+        Search { variables: &with_defaults, directory: Some(".".to_owned()), written: Vec::new(), found: Vec::new() };
     if let Some(argv) = argv {
         search.command(&argv.iter().cloned().map(Some).collect::<Vec<_>>(), &[]);
     }
@@ -335,6 +342,7 @@ mod tests {
             (">log 2>&1 ./a && \"./$S\" || ./$UNKNOWN # ./b", "./a,./a b"),
             ("(cd \"${S}\" && ./a); (./b); cd $X; ./c; /d", "./a b/a,./b,/d"),
             ("~/a; sh ~/b; $HOME/c; '~/d'; ~ann/e; ./~/f; cd ~; ./g", "/h/a,/h/b,/h/c,./~/f,/h/g"),
+            ("\"$PWD/a\"; cd x; sh ${PWD}/b", "./a,./x/b"),
             ("raftq submit --table a -- rm -f x; raftq run --file=b; raftq submit --commands - <c", "./a,./b,./c"),
             ("raftq logs -f 1; ls >a; raftq submit --table a; raftq submit --table=$UNKNOWN <b", ""),
             (". ./env.sh; if ./a; then echo \"$(./b)\"; fi", "./env.sh,./a,./b"),
