@@ -177,6 +177,13 @@ impl Search<'_> {
             && let Some(script) = arguments.iter().skip_while(|word| word.as_deref() != Some(*option)).nth(1)
         {
             self.add_all(std::slice::from_ref(script));
+        } else if name == "R"
+            && let [Some(command), Some(tool), rest @ ..] = arguments
+            && command == "CMD"
+            && tool == "BATCH"
+            && let Some(script) = rest.iter().find(|word| word.as_deref().is_none_or(|word| !word.starts_with('-')))
+        {
+            self.add_all(std::slice::from_ref(script));
         } else if SCRIPT_READERS.contains(&name) {
             self.add_all(stdin);
         }
@@ -330,6 +337,7 @@ mod tests {
             ("stdbuf -oL bin/a; stdbuf -o L /b; env -i -u X bin/c; setsid -w bin/d", "./bin/a,/b,./bin/c,./bin/d"),
             ("srun -o logs/a --exclusive bin/a; conda run -p envs/b --no-capture-output bin/b", "./bin/a,./bin/b"),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
+            ("R CMD BATCH --no-save a.R log; R CMD BATCH $X log", "./a.R"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
             ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl", "./fit.pl"),
             ("bash <a; nice sh -s x <b; python - x <c; cat d e | sh; R --no-save <f", "./a,./b,./c,./d,./e,./f"),
