@@ -73,6 +73,20 @@ fn submit_with_an_output_in_its_input_directory_compares_only_the_other_files() 
 }
 
 #[test]
+fn submit_rows_with_outputs_in_their_shared_input_directory_compares_only_the_other_files() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s\na\nb\n");
+    bash_ok(&cluster, "mkdir d && echo 1 > d/in");
+    let submit = "raftq submit -g fit --table t.csv --key s --wait --input d --output d/{s}.out \
+                  --shell 'echo {s} >> runs; cp d/in d/{s}.out'";
+    assert_eq!(runs(&cluster, submit), "a b");
+
+    assert_eq!(runs(&cluster, submit), "");
+    assert_eq!(runs(&cluster, &format!("rm d/b.out && {submit}")), "b");
+    assert_eq!(runs(&cluster, &format!("echo 2 > d/in && {submit}")), "a b");
+}
+
+#[test]
 fn submit_after_editing_a_script_outside_the_directory_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "(mkdir -p sub && cd sub && raftq submit -g fit --key fit --wait --shell 'sh < ../fit.sh')";
@@ -234,6 +248,7 @@ fn submit_with_a_path_that_cannot_be_checked_submits_nothing() {
     let reader = r#"{"as": "b", "groups": ["p"], "shell": "true", "inputs": ["t.csv"]}"#;
     let writer = r#"{"as": "a", "groups": ["p"], "shell": "true", "outputs": ["t.csv"]}"#;
     write(&cluster, "p.jsonl", &format!("{writer}\n{reader}"));
+    write(&cluster, "chain.csv", "from,to\nt.csv,d/a\nd,b\n");
     bash_ok(&cluster, "mkfifo fifo");
 
     for (flags, cause) in [
@@ -246,6 +261,7 @@ fn submit_with_a_path_that_cannot_be_checked_submits_nothing() {
         ("-g g --key k --output s3://bucket/out -- true", "expected the path"),
         ("-g g --key k --output /only/on/the/worker -- true", "does not exist on this machine"),
         ("-g g --key s --table t.csv --stdout all --output all -- true", "several commands send a stream to it"),
+        ("-g g --key to --table chain.csv --input {from} --output {to} -- true", "line 2 writes to it"),
         ("--output out -- true", "--stdout FILE"),
         ("--file p.jsonl", "requires `--key as`"),
         ("--file p.jsonl --key as", "line 2: cannot track the input t.csv: line 1 writes to it"),

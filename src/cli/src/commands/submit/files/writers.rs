@@ -6,6 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque},
     ops::Bound,
+    path::Path,
     sync::Arc,
 };
 
@@ -108,6 +109,12 @@ impl<'j> Writers<'j> {
             || self.existing.inside(directory).next().is_some()
     }
 
+    /// Returns whether this line is one of several rows of a table, and has an output in the directory.
+    fn is_table_writing_in(&self, directory: &str, position: usize) -> bool {
+        matches!(self.jobs, [first, second, ..] if Arc::ptr_eq(&first.links, &second.links))
+            && self.jobs[position].outputs.iter().any(|output| Path::new(&**output).starts_with(directory))
+    }
+
     fn of_lines(jobs: &'j [JobFiles]) -> Self {
         let mut writers = Self {
             jobs,
@@ -142,7 +149,8 @@ impl Upstream<'_, '_> {
         let position = self.position;
 
         // The digest of a directory leaves out the outputs in it, so a job can write next to the files that it reads.
-        let inside = writers.outputs.inside(path).filter(|line| **line != position);
+        let inside = (!writers.is_table_writing_in(path, position)).then(|| writers.outputs.inside(path));
+        let inside = inside.into_iter().flatten().filter(|line| **line != position);
         let mut lines = writers.outputs.covering(path).chain(inside);
         let Some(&writer) = lines.find(|line| !self.has_line(**line)) else { return Ok(()) };
 
