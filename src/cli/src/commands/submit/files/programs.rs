@@ -4,7 +4,8 @@ use super::shell_commands::{self, Command, Variables, Word};
 use crate::spec_args::placeholders::SHELLS;
 
 /// Programs that run the command in their arguments.
-const WRAPPERS: [&str; 25] = [
+const WRAPPERS: [&str; 26] = [
+    "accelerate",
     "command",
     "conda",
     "env",
@@ -32,7 +33,7 @@ const WRAPPERS: [&str; 25] = [
     "xargs",
 ];
 /// Wrappers that also take a Python script as their command.
-const PYTHON_LAUNCHERS: [&str; 2] = ["torchrun", "uv"];
+const PYTHON_LAUNCHERS: [&str; 3] = ["accelerate", "torchrun", "uv"];
 /// Wrappers with few options, and those of their options that take a separate value that need not be a number.
 const VALUE_OPTIONS: [(&str, &[&str]); 5] = [
     ("env", &["-a", "--argv0", "-C", "--chdir", "-u", "--unset"]),
@@ -52,6 +53,25 @@ const FLAGS: [&str; 8] = [
     "--oversubscribe",
     "--unbuffered",
 ];
+/// The common options of `apptainer exec` that take a separate value.
+const CONTAINER_OPTIONS: [&str; 14] = [
+    "-B",
+    "--bind",
+    "--cwd",
+    "--env",
+    "--env-file",
+    "-H",
+    "--home",
+    "--mount",
+    "--no-mount",
+    "-o",
+    "--overlay",
+    "--pwd",
+    "-W",
+    "--workdir",
+];
+/// The options of `flock` that take a separate value.
+const FLOCK_OPTIONS: [&str; 7] = ["-E", "--conflict-exit-code", "-w", "-sw", "-xw", "--wait", "--timeout"];
 /// Words that precede a command in shell text.
 const KEYWORDS: [&str; 9] = ["!", "{", "do", "elif", "else", "if", "then", "until", "while"];
 /// Programs whose script follows an option, because their operands are data.
@@ -166,6 +186,15 @@ impl Search<'_> {
         let name = name_of(program);
         if WRAPPERS.contains(&name) {
             self.wrapped_command(name, arguments, stdin);
+        } else if matches!(name, "apptainer" | "singularity") {
+            if let Some(position) = arguments.iter().position(|word| word.as_deref() == Some("exec")) {
+                self.command(after_operand(&arguments[position + 1..], &CONTAINER_OPTIONS), stdin);
+            }
+        } else if name == "flock" {
+            match after_operand(arguments, &FLOCK_OPTIONS) {
+                [Some(option), Some(text)] if option == "-c" || option == "--command" => self.nested_shell(text),
+                command => self.command(command, stdin),
+            }
         } else if name == "find" {
             let commands = arguments.split(|word| word.as_deref() == Some("-exec"));
             commands.skip(1).for_each(|command| self.command(command, &[]));
@@ -197,6 +226,13 @@ impl Search<'_> {
         let mut follows_option = false;
         for (position, word) in arguments.iter().enumerate() {
             let word = word.as_deref().unwrap_or("0");
+            if wrapper == "accelerate" && matches!(word, "-m" | "--module") {
+                if let Some(Some(module)) = arguments.get(position + 1) {
+                    self.python_module(module);
+                }
+                return;
+            }
+
             let name = name_of(word);
             let is_interpreter =
                 PYTHON_LAUNCHERS.contains(&name) || INTERPRETERS.iter().any(|known| known.names.contains(&name));
@@ -208,7 +244,8 @@ impl Search<'_> {
             let is_program = word.starts_with("./") || is_interpreter || is_script;
             let is_value = follows_option && (value_options.is_some() || !is_program);
 
-            if word.starts_with('-') || word == "run" || is_assignment(word) || is_number || is_value {
+            if word.starts_with('-') || matches!(word, "run" | "launch") || is_assignment(word) || is_number || is_value
+            {
                 let has_value = word.contains('=') || word.ends_with(|char: char| char.is_ascii_digit() || char == '}');
                 follows_option = match value_options {
                     Some(options) => options.contains(&word),
@@ -303,6 +340,17 @@ impl Search<'_> {
     }
 }
 
+/// Returns the words after the options and the first operand, which is an image or a lock file.
+fn after_operand<'w>(arguments: &'w [Word], value_options: &[&str]) -> &'w [Word] {
+    let mut position = 0;
+    while let Some(Some(option)) = arguments.get(position)
+        && option.starts_with('-')
+    {
+        position += if value_options.contains(&option.as_str()) { 2 } else { 1 };
+    }
+    arguments.get(position + 1..).unwrap_or_default()
+}
+
 /// Removes the directory and the version. The shell's `.` therefore has an empty name.
 fn name_of(program: &str) -> &str {
     let name = program.rsplit('/').next().unwrap_or(program);
@@ -336,6 +384,10 @@ mod tests {
             ("time -v bin/a; time -o ./log -p bin/b; time -v awk -f c", "./bin/a,./bin/b,./c"),
             ("stdbuf -oL bin/a; stdbuf -o L /b; env -i -u X bin/c; setsid -w bin/d", "./bin/a,/b,./bin/c,./bin/d"),
             ("srun -o logs/a --exclusive bin/a; conda run -p envs/b --no-capture-output bin/b", "./bin/a,./bin/b"),
+            ("accelerate launch --num_processes 2 --config_file c/d.yaml --multi_gpu a.py b.py", "./a.py"),
+            ("accelerate launch -m a --out ./b; uv run -m cProfile c.py", "./a.py,./a/__main__.py,./c.py"),
+            ("apptainer exec --nv -B /x:/y /i.sif python a.py; srun singularity -q exec $I bin/b", "./a.py,./bin/b"),
+            ("flock -n ./lock bin/a; flock -w 5 /lock -c 'sh b'; flock 9; flock -w", "./bin/a,./b"),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
             ("R CMD BATCH --no-save a.R log; R CMD BATCH $X log", "./a.R"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
