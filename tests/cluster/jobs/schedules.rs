@@ -212,6 +212,23 @@ fn runs_missed_in_an_outage_are_shown_and_notified_once_until_backfilled() {
 }
 
 #[test]
+fn rejected_run_is_a_health_problem_until_the_next_run() {
+    let cluster = cluster_with_test_clock();
+    let session = Session::new(&cluster, "q");
+    bash_ok(&cluster, "raftq limit set db 1 && raftq schedule create nightly --every 24h --limit db -- true");
+    let warns_after_a_day = || {
+        session.post("/v1/test/clock", &json!({ "advance_ms": 24 * HOUR_MS })).ok();
+        session.get("/v1/health").ok().to_string().contains("nightly has missed runs, because its job was rejected")
+    };
+
+    bash_ok(&cluster, "raftq limit delete db");
+    assert!(warns_after_a_day());
+
+    bash_ok(&cluster, "raftq limit set db 1");
+    assert!(!warns_after_a_day());
+}
+
+#[test]
 fn backfilled_and_manual_runs_take_turns_and_a_failure_ends_a_turn() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");

@@ -41,7 +41,8 @@ pub fn schedule_problems(view: &impl Stepwise, scope: Option<&ReadScope>) -> Vec
     problems
 }
 
-/// Reports the runs that the schedule's last step has found missed, so the problem ends with the next run or a backfill.
+/// Reports the runs that the schedule's last step has found missed or rejected, so the problem ends with the next run or
+/// a backfill.
 fn check_missed(
     state: &State,
     rows: &dyn RowReader,
@@ -49,15 +50,18 @@ fn check_missed(
     scope: Option<&ReadScope>,
 ) -> Option<HealthProblemView> {
     let last = state.schedules().all().get(name)?.last.as_ref()?;
-    let is_news = |slot: &Taken| slot.outcome == SlotOutcome::Missed && slot.at == last.at;
+    let is_news =
+        |slot: &Taken| matches!(slot.outcome, SlotOutcome::Missed | SlotOutcome::Refused(_)) && slot.at == last.at;
     if !state.skipped_slots(rows, name).iter().any(is_news)
         || scope.is_some_and(|scope| !is_in_scope(rows, name, scope))
     {
         return None;
     }
 
-    let message =
-        format!("Schedule {name} has missed runs. See `raftq schedule show {name}`, and backfill those that you need.");
+    let cause = if matches!(last.outcome, SlotOutcome::Refused(_)) { ", because its job was rejected" } else { "" };
+    let message = format!(
+        "Schedule {name} has missed runs{cause}. See `raftq schedule show {name}`, and backfill those that you need."
+    );
     Some(HealthProblemView::warning("schedule_missed", message))
 }
 
