@@ -173,8 +173,19 @@ export function defineJobWith(defaults: Omit<JobOptions, "unique">): typeof defi
   return (kind, options = {}) => {
     // A definition's start time replaces the default start time in either form.
     const start = "runAt" in options || "delayMs" in options ? { runAt: undefined, delayMs: undefined } : {};
-    return defineJob(kind, { ...defaults, ...start, ...options, meta: { ...defaults.meta, ...options.meta } });
+    const meta = { ...defaults.meta, ...options.meta };
+    const limits = defaults.limits && { limits: mergeLimits(defaults.limits, options.limits) };
+    return defineJob(kind, { ...defaults, ...start, ...options, meta, ...limits });
   };
+}
+
+/**
+ * Only an empty list removes the default limits. The cluster rejects a value that is not a list.
+ * @internal
+ */
+export function mergeLimits(defaults: readonly string[], own: readonly string[] | undefined): readonly string[] {
+  if (own === undefined) return defaults;
+  return Array.isArray(own) && own.length > 0 ? [...new Set([defaults, own as readonly string[]].flat())] : own;
 }
 
 /** Returns the payload as the schema converts it, or throws an `invalid` error. */

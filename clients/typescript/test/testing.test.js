@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { defineJob, PermanentError, Snooze } from "raftq";
+import { defineJob, defineJobWith, PermanentError, Snooze } from "raftq";
 import { startNode, TestRaftq } from "raftq/testing";
 import { z } from "zod";
 import { aborted } from "./support/until.js";
@@ -12,6 +12,15 @@ const QUIET = { onFailed: () => undefined, onError: () => undefined };
 
 const ping = defineJob("ping");
 const pong = defineJob("pong");
+
+test("define_job_with_limits_adds_those_of_the_definition_unless_they_are_empty", () => {
+  const define = defineJobWith({ limits: ["db:5"] });
+  const options = [{}, { limits: undefined }, { limits: ["smtp:1", "db:5"] }, { limits: ["smtp:1"] }, { limits: [] }];
+  assert.deepEqual(
+    options.map((own) => define("mail", own).defaults.limits),
+    [["db:5"], ["db:5"], ["db:5", "smtp:1"], ["db:5", "smtp:1"], []],
+  );
+});
 
 test("submit_without_a_worker_records_a_copy_of_the_payload", async () => {
   const raftq = new TestRaftq();

@@ -8,6 +8,7 @@ import {
   type JobOptions,
   type JobReference,
   type JobRequest,
+  mergeLimits,
 } from "../definition.js";
 import { Job } from "../job.js";
 import { encodeJson, isRecord } from "../json.js";
@@ -50,10 +51,7 @@ export function createDraft({ definition, payload, options }: JobRequest): JobDr
     if (value !== undefined) Object.assign(draft, { [name]: value as unknown });
   }
   draft.meta = { ...defaults.meta, ...options.meta };
-  // Only an empty list removes the definition's limits. The cluster rejects a value that is not a list.
-  if (defaults.limits && Array.isArray(options.limits) && options.limits.length > 0) {
-    draft.limits = [...new Set([defaults.limits, options.limits as readonly string[]].flat())];
-  }
+  if (defaults.limits) draft.limits = mergeLimits(defaults.limits, options.limits);
   return draft;
 }
 
