@@ -157,6 +157,8 @@ describe("deploys", { concurrency: true }, () => {
       cause: (error) => new Error("no parcel", { cause: error }),
       group: (error) => new AggregateError([error, new Error("wrapped", { cause: error })]),
       mixed: (error) => new AggregateError([error, new TypeError("bug")]),
+      suppressed: (error) => new SuppressedError(error, error),
+      suppressedBug: (error) => new SuppressedError(error, new TypeError("bug")),
       unrelated: () => new Error("no parcel"),
     };
     const undone = [];
@@ -165,7 +167,7 @@ describe("deploys", { concurrency: true }, () => {
       throw wrappers[job.payload](await job.step("ship", decline).catch((error) => error));
     });
     for (const name of Object.keys(wrappers)) await assert.rejects((await raftq.submit(flow, name)).result());
-    assert.deepEqual(undone, ["cause", "group"]);
+    assert.deepEqual(undone, ["cause", "group", "suppressed"]);
   });
 
   test("undo_child_receives_its_result_in_the_context_of_the_call_and_keeps_the_job", async (t) => {
@@ -215,6 +217,30 @@ describe("deploys", { concurrency: true }, () => {
     });
     await assert.rejects((await raftq.submit(flow)).result(), { error: /no refund/ });
     assert.deepEqual(undone, ["b"]);
+  });
+
+  for (const [name, undo] of Object.entries({
+    function: () => nothing,
+    generator: function* () {
+      yield;
+    },
+    async_generator: async function* () {
+      yield;
+    },
+    lazy_iterator: () => ["a"].values().map(nothing),
+  })) {
+    test(`undo_that_only_returns_a_${name}_fails_the_job`, async (t) => {
+      const { raftq, flow } = startWorkflow(t, cluster, async (job) => {
+        await job.step("book", nothing, { undo });
+        await job.step("ship", decline);
+      });
+      await assert.rejects((await raftq.submit(flow)).result(), { error: /which runs nothing/ });
+    });
+  }
+
+  test("handler_that_only_returns_a_request_fails", async (t) => {
+    const { raftq, flow } = startWorkflow(t, cluster, () => flow.with("next"));
+    await assert.rejects((await raftq.submit(flow)).result(), { reason: "invalid_result", error: /continueAs/ });
   });
 
   test("step_that_only_returns_a_request_fails", async (t) => {

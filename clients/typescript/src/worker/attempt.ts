@@ -11,8 +11,10 @@ import { type JobOutcome, readOutcomes } from "../results.js";
 import type { Submitter } from "../submit/submitter.js";
 import { monotonicNow } from "../timers.js";
 import { Call } from "../transport/call.js";
+import { invalid } from "../validate.js";
 import type { Grant, WireStepPage } from "../wire.js";
 import { EmittedValues } from "../workflow/emitted.js";
+import { hasRequest } from "../workflow/encode.js";
 import { isCausedBy, RunEndedError, StepFailedError } from "../workflow/errors.js";
 import type { ReplayQuery } from "../workflow/follower.js";
 import { type HistoryCache, readPages, StepHistory } from "../workflow/history.js";
@@ -442,6 +444,7 @@ export class Attempt implements ActiveJob {
   /** A result that cannot be encoded is a permanent failure, because a retry would repeat the work and fail again. */
   #toSuccess(result: unknown): Outcome {
     try {
+      if (hasRequest(result)) throw invalid("result", "a request runs nothing; pass it to job.continueAs or submitAll");
       return { type: "success", resultJson: encodeJson(result, "result") };
     } catch (error) {
       this.failureCause = error;

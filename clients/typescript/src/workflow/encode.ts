@@ -98,7 +98,12 @@ function encodeSorted(value: unknown): string {
 
 /** Whether code has returned the description of a job, alone or in an array, instead of submitting it. */
 export function hasRequest(returned: unknown): boolean {
-  return [returned].flat().some((item) => (item as JobRequest | undefined)?.definition instanceof JobDefinition);
+  return Array.isArray(returned) ? returned.some(isRequest) : isRequest(returned);
+}
+
+function isRequest(value: unknown): boolean {
+  const definition = (value as Partial<JobRequest> | undefined)?.definition;
+  return definition !== undefined && definition instanceof JobDefinition;
 }
 
 export function encodeSuccess(name: string, result: unknown, wallMs: number): EncodedStep {

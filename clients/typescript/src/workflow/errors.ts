@@ -90,9 +90,14 @@ export function originalErrorOf(error: unknown): unknown {
 /** Whether `thrown` has this type, explicitly wraps such an error, or is a group of only such errors. */
 export function isCausedBy(type: new (step: string) => Error, thrown: unknown, depth = 0): boolean {
   if (!isError(thrown) || depth === MAX_CAUSE_DEPTH) return false;
+  return thrown instanceof type || causesOf(thrown).every((inner) => isCausedBy(type, inner, depth + 1));
+}
+
+function causesOf(thrown: Error): unknown[] {
+  // `using` throws a `SuppressedError` if both its block and the disposal fail.
+  if ("suppressed" in thrown && "error" in thrown) return [thrown.error, thrown.suppressed];
   const { cause, errors } = thrown as Partial<AggregateError>;
-  const causes: unknown[] = Array.isArray(errors) && errors.length > 0 ? errors : [cause];
-  return thrown instanceof type || causes.every((inner) => isCausedBy(type, inner, depth + 1));
+  return Array.isArray(errors) && errors.length > 0 ? errors : [cause];
 }
 
 export function abandonedError(name: string): StepFailedError {

@@ -37,11 +37,8 @@ export class Undos {
 
     const code = async (): Promise<void> => {
       const returned = await undo((stored && decodeForUndo(stored)) as never);
-      if (hasRequest(Array.isArray(returned) ? await settleAll(returned) : returned)) {
-        throw misuse(
-          `cannot undo step "${name}": its undo returns a request, which runs nothing; pass it to submitAll`,
-        );
-      }
+      const cause = describeUnrunWork(Array.isArray(returned) ? await settleAll(returned) : [returned]);
+      if (cause) throw misuse(`cannot undo step "${name}": its undo returns ${cause}`);
     };
     this.#supplied.push({ name, action: new StepAction(this.owner, undoName(name), code, {}) });
   }
@@ -64,4 +61,14 @@ async function settleAll(items: unknown[]): Promise<unknown[]> {
     if (item.status === "rejected") throw item.reason;
     return item.value;
   });
+}
+
+function describeUnrunWork(items: unknown[]): string | undefined {
+  if (hasRequest(items)) return "a request, which runs nothing; pass it to submitAll";
+  if (items.some((item) => typeof item === "function")) {
+    return "a function, which runs nothing; call it, or return nothing";
+  }
+  // Other iterators, such as a database cursor, can be the result of finished work.
+  const isLazy = items.some((item) => /Generator]|Iterator Helper]/.test(Object.prototype.toString.call(item)));
+  return isLazy ? "a lazy iterator, which runs nothing; use a loop or an array" : undefined;
 }
