@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import pathlib
-from collections.abc import Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Any
 
 import pytest
@@ -17,6 +17,18 @@ from test_workflows import Flows, failure
 
 from raftq import current_task
 
+HANDLE = """
+@task
+def notify():
+    pass
+
+@task
+def order():
+    steps = raftq.current_task()
+    steps.step("notify", lambda: notify.delay(), undo=lambda result: effect(type(result).__name__))
+    steps.step("upload", lambda: 1 / 0)
+"""
+
 LARGE_RESULTS = """
 @task
 def export():
@@ -25,6 +37,14 @@ def export():
         steps.step(name, lambda: "x" * 900_000, undo=lambda result: effect(len(result)))
     steps.step("upload", lambda: 1 / 0)
 """
+
+
+def test_undo_receives_the_handle_of_its_step_in_a_child_process(app: App, tmp_path: pathlib.Path) -> None:
+    tasks = app.load(TRIP + HANDLE)
+    app.start()
+
+    assert failure(tasks.order.delay()).reason == "step_failed"
+    assert (tmp_path / "effects").read_text().split() == ["Pending"]
 
 
 def test_undos_of_steps_with_large_results_all_run_in_a_child_process(app: App, tmp_path: pathlib.Path) -> None:
@@ -118,3 +138,40 @@ def test_step_whose_task_is_canceled_before_its_start_is_skipped(flows: Flows, i
 
     flows.start(order).get(60)
     assert flows.effects == []
+
+
+@pytest.mark.parametrize("form", ["spec", "specs", "map", "generator", "async_generator"])
+def test_undo_that_returns_work_which_nothing_runs_fails_job(flows: Flows, form: str) -> None:
+    refund = flows.define(int)
+
+    async def unbook() -> AsyncIterator[None]:
+        yield flows.effect("unbook")
+
+    undos: dict[str, Callable[[], object]] = {
+        "spec": refund.spec,
+        "specs": lambda: [refund.spec()],
+        "map": lambda: map(flows.effect, "ab"),
+        "generator": lambda: (flows.effect(item) for item in "ab"),
+        "async_generator": unbook,
+    }
+
+    def order() -> None:
+        task = current_task()
+        task.step("reserve", int, undo=lambda: flows.effect("release"))
+        task.step("charge", int, undo=undos[form])
+        task.step("ship", sold_out)
+
+    assert "which runs nothing" in failure(flows.start(order)).error
+    assert flows.effects == []
+
+
+def test_undo_that_returns_a_cursor_or_a_response_is_done(flows: Flows) -> None:
+    def order() -> None:
+        task = current_task()
+        task.step("reserve", int, undo=lambda: flows.effect("release"))
+        task.step("insert", int, undo=lambda: iter([]))
+        task.step("charge", int, undo=lambda: {"kind": "refund", "args": {}})
+        task.step("ship", sold_out)
+
+    assert failure(flows.start(order)).reason == "step_failed"
+    assert flows.effects == ["release"]

@@ -154,6 +154,55 @@ def test_step_without_annotation_keeps_standard_types_in_a_replay(flows: Flows) 
     assert repr(replayed) == repr(first)
 
 
+def test_step_that_returns_handles_keeps_them_in_a_replay(flows: Flows) -> None:
+    def issue(day: int) -> Receipt:
+        return Receipt(datetime.date(2026, 1, day))
+
+    child = flows.define(issue)
+    idle: Any = {"kind": "idle", "queue": flows.queue, "unique": flows.queue}
+    waiting = flows.client.submit(**idle)
+
+    def parent() -> None:
+        task = current_task()
+        calls = [task.step("bound", child.delay, 1), *task.step("twice", lambda: [child.delay(2)] * 2)]
+        job = task.step("submit", lambda: flows.client.submit(**idle))
+        told = task.step("tell", job.send_signal, "go")
+        flows.effect((calls, job, told))
+        if task.attempt == 1:
+            raise raftq.Snooze(0)
+
+    flows.start(parent).get(60)
+    assert len({tuple(call.id for call in calls) for calls, _, _ in flows.effects}) == 1
+    assert len(flows.effects) == 2
+    for calls, job, told in flows.effects:
+        assert [call.get(60).day.day for call in calls] == [1, 2, 2]
+        assert (job, job.existed, job.submit_outcome, job.status) == (waiting, True, "existing", "queued")
+        assert (told, told.stream_after) == (waiting, 0)
+
+
+def test_step_that_returns_an_asyncio_handle_receives_one(flows: Flows) -> None:
+    async def parent() -> object:
+        async with raftq.aio.Client(**flows.client.settings) as client:
+            job = await current_task().aio.step("submit", client.submit, kind="idle", queue=flows.queue)
+        return (await job.refresh()).status
+
+    assert flows.start(parent).get(60) == "queued"
+
+
+def test_step_that_returns_a_handle_of_another_cluster_fails(flows: Flows) -> None:
+    def parent() -> None:
+        current_task().step("submit", lambda: raftq.Job(raftq.Client("127.0.0.1:21799"), 1))
+
+    assert "return its `id`" in failure(flows.start(parent)).error
+
+
+def test_lambda_step_that_returns_a_dataclass_names_the_form_that_works(flows: Flows) -> None:
+    def parent() -> None:
+        current_task().step("issue", lambda: Receipt(datetime.date(2026, 1, 1)))
+
+    assert "`task.step(name, function, *args)`" in failure(flows.start(parent)).error
+
+
 def test_broad_catch_cannot_undo_suspension_or_retry(flows: Flows) -> None:
     def parent() -> str:
         task = current_task()

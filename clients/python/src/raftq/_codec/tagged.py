@@ -1,4 +1,4 @@
-"""Stores values of the standard library's types without an annotation, by naming each value's type.
+"""Stores values of the standard library's types and job handles without an annotation, by naming each value's type.
 
 Only the result of a step uses this form, because its function is often a lambda or `uuid.uuid4`, which nobody can annotate. The
 names select from a fixed table, so stored data never imports anything.
@@ -10,6 +10,7 @@ import datetime
 import decimal
 import pathlib
 import uuid
+from collections.abc import Callable
 from typing import Any
 
 from .._results import MARK, is_marked
@@ -28,30 +29,45 @@ CONVERTERS: dict[str, Converter] = {
 NAMES: dict[type, str] = {**{kind: kind.__name__ for kind in TYPES}, type(pathlib.Path()): "Path"}
 SETS = {"set": set, "frozenset": frozenset}
 TAGGED = "tagged"
+HANDLES = ("Pending", "Job", "aio.Job")
 
 
-def encode(value: Any) -> Any:
-    """Returns the marked JSON form. Raises `TypeError` unless `decode` builds an equal value from it."""
-    stored = {MARK: TAGGED, "value": json_copy(value, _tag)}
-    if difference(value, decode(stored)) is not None:
+def encode(value: Any, encode_handle: Callable[[Any], Any]) -> Any:
+    """Returns the marked JSON form. Raises `TypeError` unless `decode` builds an equal value from it.
+
+    `encode_handle` returns the marked form of a job's handle, and `None` for any other value.
+    """
+    handles: list[Any] = []
+
+    def tag(part: Any) -> Any:
+        if (data := encode_handle(part)) is None:
+            return _tag(part)
+        handles.append(part)
+        return data
+
+    stored = {MARK: TAGGED, "value": json_copy(value, tag)}
+    # A `Pending` equals only itself, so the comparison receives the original handles.
+    originals = iter(handles)
+    if difference(value, decode(stored, lambda _name, _data: next(originals, None))) is not None:
         raise TypeError("the value would arrive changed")
     return stored
 
 
-def decode(data: Any) -> Any:
+def decode(data: Any, decode_handle: Callable[[str, Any], Any]) -> Any:
     if isinstance(data, list):
-        return list(map(decode, data))
+        return [decode(item, decode_handle) for item in data]
     if not isinstance(data, dict):
         return data
 
     name = data[MARK] if is_marked(data) else None
-    if name == TAGGED:
-        return decode(data["value"])
-    if name in SETS:
-        return SETS[name](decode(data["value"]))
+    if name == TAGGED or name in SETS:
+        value = decode(data["value"], decode_handle)
+        return SETS[name](value) if name in SETS else value
     if name in CONVERTERS:
         return CONVERTERS[name].decode(data["value"])
-    return {key: decode(item) for key, item in data.items()}
+    if name in HANDLES:
+        return decode_handle(name, data["value"])
+    return {key: decode(item, decode_handle) for key, item in data.items()}
 
 
 def _tag(value: Any) -> Any:

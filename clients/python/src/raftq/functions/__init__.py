@@ -40,7 +40,7 @@ from .pending import Pending as Pending
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
 from .schedules import FIELDS, is_undeclared_run, postpone, schedule
-from .values import RESULT, FunctionValues
+from .values import RESULT, FunctionValues, StepValues
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -374,9 +374,9 @@ class FunctionRegistry:
         """Returns a copy of `value` after a JSON round trip. Raises `TypeError` if that would change it."""
         return json_copy(value, self.encode)
 
-    def result_codec(self, function: Callable[..., Any]) -> FunctionValues:
+    def result_codec(self, function: Callable[..., Any]) -> StepValues:
         """Returns the converters for the function of a step."""
-        return FunctionValues(function, self.encode)
+        return StepValues(function, self.encode, self.client)
 
     async def wait(self, job: Job, timeout: float | None) -> Any:
         """Waits for the result of `job` without blocking the event loop."""

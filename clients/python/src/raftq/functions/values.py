@@ -24,6 +24,7 @@ from .options import Invocation, arguments
 
 if TYPE_CHECKING:
     from .._codec.base import Converter
+    from ..client import Client
 
 Parameter = inspect.Parameter
 
@@ -90,26 +91,6 @@ class FunctionValues:
 
     def decode_result(self, data: Any) -> Any:
         return self._decode(RESULT, data)
-
-    def encode_step_result(self, value: Any) -> Any:
-        """Like `encode_result`, but the standard library's types need no annotation."""
-        try:
-            return self.encode_result(value)
-        except TypeError:
-            from .._codec import tagged  # noqa: PLC0415
-
-            with suppress(TypeError):
-                return tagged.encode(value)
-            raise
-
-    def decode_step_result(self, data: Any, is_typed: bool) -> Any:
-        if is_typed:
-            return self.decode_result(data)
-        if not _results.is_marked(data):
-            return data
-        from .._codec import tagged  # noqa: PLC0415
-
-        return tagged.decode(data)
 
     def encode_plain_kind(self, slot: Slot, value: Any) -> Any:
         """Encodes the payload or the result of a plain kind."""
@@ -214,3 +195,35 @@ class FunctionValues:
         if isinstance(body, functools.partial):
             body = inspect.unwrap(body.func)
         return getattr(body, "__globals__", {})
+
+
+class StepValues(FunctionValues):
+    """The converters of a step's function. The standard library's types and job handles need no annotation there."""
+
+    def __init__(self, body: Callable[..., Any], default: Callable[[Any], Any] | None, client: Client) -> None:
+        super().__init__(body, default)
+        self._client = client
+
+    def encode_step_result(self, value: Any) -> Any:
+        try:
+            return self.encode_result(value)
+        except TypeError as error:
+            from .._codec import tagged  # noqa: PLC0415
+            from . import handles  # noqa: PLC0415
+
+            with suppress(TypeError):
+                return tagged.encode(value, functools.partial(handles.encode, self._client))
+            if getattr(self._body, "__name__", None) == "<lambda>" and "annotation" in str(error):
+                advice = "a lambda cannot have one, so pass an annotated function, as in `task.step(name, function, *args)`"
+                raise TypeError(f"{error}; {advice}") from None
+            raise
+
+    def decode_step_result(self, data: Any, is_typed: bool) -> Any:
+        if is_typed:
+            return self.decode_result(data)
+        if not _results.is_marked(data):
+            return data
+        from .._codec import tagged  # noqa: PLC0415
+        from . import handles  # noqa: PLC0415
+
+        return tagged.decode(data, functools.partial(handles.decode, self._client))

@@ -6,6 +6,7 @@ import inspect
 import json
 import math
 from collections.abc import Awaitable, Callable
+from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any
 
 from ..._transport.clock import now
@@ -21,6 +22,8 @@ if TYPE_CHECKING:
     from .state import RunState
 
 Await = Callable[[Awaitable[Any]], Any]
+#: Other iterators, such as a database cursor, can be the result of finished work.
+LAZY_TYPES = (GeneratorType, AsyncGeneratorType, map, filter)
 
 
 def find_missing(run: RunState, stop: BaseException | None) -> Diverged | None:
@@ -110,10 +113,19 @@ def _execute(run: RunState, step: Step, function: Callable[..., Any], wait: Awai
 
     if undo.has_nested_step:
         raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: its undo calls a step; use plain code there", retryable=False)
-    if any(isinstance(item, ChildJob) for item in items):
-        cause = "its undo returns a call, which runs nothing; call the function, or submit it with `delay`"
+    if cause := _describe_unrun_work(run, items):
         raise Fail(INVALID_STEP, f"cannot undo step {step.name!r}: {cause}", retryable=False)
     if run.may_have_stopped_partway:
         raise Interrupted
     undo.encode({"wall_ms": _ms(now() - started_at)})
     return undo
+
+
+def _describe_unrun_work(run: RunState, items: list[Any]) -> str | None:
+    for item in items:
+        is_spec = isinstance(item, dict) and "args" in item and run.client.functions.find(str(item.get("kind")), item["args"])
+        if is_spec or isinstance(item, ChildJob):
+            return "its undo returns a call, which runs nothing; call the function, or submit it with `delay`"
+        if isinstance(item, LAZY_TYPES):
+            return "its undo returns a lazy iterator, which runs nothing; use a loop or a list"
+    return None
