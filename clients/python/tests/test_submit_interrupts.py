@@ -20,7 +20,10 @@ def is_interrupted(call: Callable[[], object], point: int) -> bool:
     """Raises `KeyboardInterrupt` where Python handles signals: on entering a function, or on leaving a native one."""
     points = itertools.count()
 
-    def interrupt(frame: FrameType, event: str, _: object) -> None:
+    def interrupt(frame: FrameType, event: str, native: object) -> None:
+        # Python 3.15 reports this call of a `with` statement to a profiler, but handles no signal before the block has begun.
+        if getattr(native, "__name__", None) == "__enter__":
+            return
         if event in ("call", "c_return") and "/raftq/" in frame.f_code.co_filename and next(points) == point:
             raise KeyboardInterrupt
 
