@@ -191,3 +191,15 @@ def test_member_submitted_by_handler_is_awaited_by_callback(client: raftq.Client
         worker.run(handle)
     assert next(iter(client.groups("crawl"))).counts["succeeded"] == 1
     assert client.request("GET", f"/v1/jobs/{callback.id}")["status"] == "blocked"
+
+
+def test_group_from_generator_that_reuses_its_spec_keeps_each_value(client: raftq.Client, queue: str) -> None:
+    payload: dict[str, int] = {}
+
+    def spec_of(number: int) -> dict[str, Any]:
+        payload["number"] = number
+        return {"queue": queue, "kind": "echo", "args": payload}
+
+    client.submit_group(map(spec_of, range(2)))
+
+    assert [job.refresh().fields["ops"][0]["args"] for job in client.jobs(queue=queue)] == [{"number": 0}, {"number": 1}]

@@ -17,7 +17,7 @@ from ._transport.clock import now
 from ._wire.request import Request
 from .errors import GroupFailed, NotFetched, NotFound
 from .job import JobFields, JobWaiter
-from .spec import INDEX_KEY, Depends, Final, Outcome, Spec
+from .spec import INDEX_KEY, Depends, Final, Outcome, Spec, collect_specs
 
 if TYPE_CHECKING:
     from typing_extensions import Self, TypeVar
@@ -328,7 +328,7 @@ class JobArray:
 
     def __init__(self, specs: Iterable[Mapping[str, Any]], group: str | None) -> None:
         """The default group is the first group of the first spec, or else a generated name."""
-        self._specs = list(specs)
+        self._specs = collect_specs(specs)
         declared = self._specs[0].get("groups") if self._specs else None
         named = group or next(iter(declared or ()), None)
         self.group: str = named or f"array-{uuid.uuid4().hex[:8]}"

@@ -5,11 +5,11 @@ from __future__ import annotations
 import difflib
 import math
 from base64 import b64decode, b64encode
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, Literal, TypedDict, Union
 
-from ._codec.plain import json_copy
+from ._codec.plain import LEAVES, json_copy
 
 Priority = Union[int, Literal["very-high", "high", "normal", "low", "very-low"]]
 Final = Literal["success", "error", "canceled"]
@@ -174,6 +174,24 @@ class Spec(Options, Work, _Named, total=False):
 
 class SubmitOptions(Spec, Shorthands, total=False):
     """The keyword arguments of a submission."""
+
+
+def collect_specs(specs: Iterable[Any]) -> list[Any]:
+    """Copies each spec immediately, because a generator may mutate the same object for its next item."""
+    try:
+        return [_copy_containers(spec) for spec in specs]
+    except RecursionError:
+        raise TypeError("invalid job spec: it contains itself, or is nested too deeply") from None
+
+
+def _copy_containers(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {key: item if type(item) in LEAVES else _copy_containers(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [item if type(item) in LEAVES else _copy_containers(item) for item in value]
+    if type(value) is tuple:
+        return tuple(map(_copy_containers, value))
+    return bytes(value) if isinstance(value, bytearray) else value
 
 
 def serialize_spec(spec: Mapping[str, Any], groups: Sequence[str] = ()) -> dict[str, Any]:

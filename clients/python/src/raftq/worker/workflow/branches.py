@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple, Optional, overload
 
-from ...spec import USE_UNDO
+from ...spec import USE_UNDO, collect_specs
 from ..outcomes import _seconds
 from .captures import pin_variables
 from .step import Step, StepOptions
@@ -70,7 +70,7 @@ class Branches:
         return Branch(name, lambda run: run.run_step(name, function, args, kwargs, self._options))
 
     def all(self, name: str, jobs: Iterable[ChildJob[Any] | Mapping[str, Any]], *, undo: Undo = None) -> Branch:
-        children = list(jobs)
+        children = collect_specs(jobs)
         undo = pin_variables(undo)
         return Branch(name, lambda run: run.children(name, children, undo, is_single=False))
 
