@@ -161,7 +161,18 @@ class Function(Generic[P, T]):
 
     def with_args(self, *args: P.args, **kwargs: P.kwargs) -> ChildCall[T]:
         """Describes a child job for a workflow, for example `task.all("resize", map(resize.with_args, paths))`."""
-        return ChildCall(self, self.spec(*args, **kwargs))
+        spec = self.spec(*args, **kwargs)
+        return ChildCall(self, spec, self._args_without_defaults(spec["args"], args, kwargs))
+
+    def _args_without_defaults(self, stored: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Returns `stored`, the `args` of a call's job, without the fields that have their default values."""
+        if "kind" not in self.options and "typed" not in stored:
+            return stored
+        from .._codec.defaults import without_defaults  # noqa: PLC0415  Its imports would slow the startup of every worker.
+
+        if "kind" in self.options:
+            return without_defaults(next(iter([*args, *kwargs.values()]), None), stored)
+        return {**stored, "args": without_defaults(args, stored["args"]), "kwargs": without_defaults(kwargs, stored["kwargs"])}
 
     def call_after(self, job: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """Returns the invocation for a step of a chain, which receives the previous step's result."""
@@ -277,13 +288,19 @@ class AsyncFunction(Function[P, T]):
 class ChildCall(ChildJob[T]):
     """A call that a workflow can submit as a child job, with a result of type `T`."""
 
-    def __init__(self, function: Function[..., T], spec: Spec) -> None:
+    def __init__(self, function: Function[..., T], spec: Spec, args_without_defaults: Any) -> None:
         self._function = function
         self.spec = spec
+        self._args_without_defaults = args_without_defaults
 
     def rebuild(self, data: Any, is_typed: bool) -> T:
         """Converts the JSON form of the call's result."""
         return cast("T", self._function._result(data, is_typed=is_typed, kind=self.spec.get("kind")))  # noqa: SLF001
+
+    def _spec_without_defaults(self) -> Mapping[str, Any]:
+        if self._args_without_defaults is self.spec["args"]:
+            return self.spec
+        return {**self.spec, "args": self._args_without_defaults}
 
     def _continuation_spec(self, task: Task) -> Mapping[str, Any]:
         function = self._function

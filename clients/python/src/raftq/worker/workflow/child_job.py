@@ -23,6 +23,10 @@ class ChildJob(ABC, Generic[T]):
     def rebuild(self, data: Any, is_typed: bool) -> T:
         """Converts the JSON form of the job's result."""
 
+    def _spec_without_defaults(self) -> Mapping[str, Any]:
+        """Returns the spec without the fields of its arguments that have their default values."""
+        return self.spec
+
     def _continuation_spec(self, task: Task) -> Mapping[str, Any]:
         """Returns the spec with which `task` continues."""
         return self.spec

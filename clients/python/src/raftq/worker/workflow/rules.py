@@ -129,7 +129,7 @@ class RunRules(ABC):
             self.reject(name, "expected calls such as `resize.with_args(path)`, or job specs")
         child_specs = [child.spec if isinstance(child, ChildJob) else child for child in children]
         try:
-            digest = _digest_of(child_specs)
+            digest = self._digest_for(name, children, child_specs)
         except (TypeError, ValueError, OverflowError) as error:
             self.reject(name, str(error))
 
@@ -425,6 +425,22 @@ class RunRules(ABC):
 
         # The copy keeps the handler's cleanup code from changing the arguments.
         return dict(json.loads(to_json(serialize_spec(self.client._hooks.apply(spec)))))  # noqa: SLF001
+
+    def _digest_for(self, name: str, children: list[ChildJob[Any] | Mapping[str, Any]], specs: list[Mapping[str, Any]]) -> str:
+        """Returns the step's stored digest if it has the same children, and otherwise a new one.
+
+        Children are the same if they are equal with all fields, or without the fields that have their default values. The first
+        form survives a deploy that changes a default, and the second a deploy that adds an optional field.
+        """
+        reduced = [child._spec_without_defaults() if isinstance(child, ChildJob) else child for child in children]  # noqa: SLF001
+        whole_digest = _digest_of(specs)
+        reduced_digest = whole_digest if reduced == specs else _digest_of(reduced)
+
+        step = self.history.steps.get(name)
+        stored: str = (step and json.loads(step.encoded).get("digest")) or ""
+        if stored.startswith(whole_digest) or stored.endswith(reduced_digest):
+            return stored
+        return whole_digest if whole_digest == reduced_digest else whole_digest + reduced_digest
 
     def _prepare_wait(self, step: Step, fields: Callable[[], Mapping[str, Any]]) -> Step:
         if step.record is None:
