@@ -62,6 +62,15 @@ class Receipt:
     day: datetime.date
 
 
+class Till:
+    @staticmethod
+    def issue(day: datetime.date) -> Receipt:
+        return Receipt(day)
+
+    def receipts(self, day: datetime.date) -> list[Receipt]:
+        return [Receipt(day)]
+
+
 class Flows:
     """Registers functions, and runs them in one thread of a worker."""
 
@@ -196,9 +205,33 @@ def test_step_that_returns_a_handle_of_another_cluster_fails(flows: Flows) -> No
     assert "return its `id`" in failure(flows.start(parent)).error
 
 
-def test_lambda_step_that_returns_a_dataclass_names_the_form_that_works(flows: Flows) -> None:
+def test_lambda_step_uses_the_annotation_of_its_callee_in_a_replay(flows: Flows) -> None:
+    day = datetime.date(2026, 1, 1)
+    till = Till()
+
     def parent() -> None:
-        current_task().step("issue", lambda: Receipt(datetime.date(2026, 1, 1)))
+        task = current_task()
+        functions: list[Callable[[], object]] = [lambda: Receipt(day), lambda: Till.issue(day), lambda: till.receipts(day)]
+        flows.effect([task.step(f"step-{number}", function) for number, function in enumerate(functions)])
+        if task.attempt == 1:
+            raise raftq.Snooze(0)
+
+    flows.start(parent).get(60)
+    assert flows.effects == [[Receipt(day), Receipt(day), [Receipt(day)]]] * 2
+
+
+def test_lambda_step_whose_callee_has_lost_its_annotation_fails_its_replay(flows: Flows) -> None:
+    def parent() -> None:
+        issue: Any = Till.issue if current_task().attempt == 1 else lambda day: Receipt(day)  # noqa: PLW0108
+        current_task().step("issue", lambda: issue(datetime.date(2026, 1, 1)))
+        raise raftq.Snooze(0)
+
+    assert "no longer calls an annotated function" in failure(flows.start(parent)).error
+
+
+def test_lambda_step_that_returns_an_undeclared_dataclass_names_the_form_that_works(flows: Flows) -> None:
+    def parent() -> None:
+        current_task().step("issue", lambda: [Receipt(datetime.date(2026, 1, 1))])
 
     assert "`task.step(name, function, *args)`" in failure(flows.start(parent)).error
 

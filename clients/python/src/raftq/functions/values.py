@@ -20,6 +20,7 @@ from .._codec.parts import types_in
 from .._codec.plain import NotExactJson, exact_copy, json_copy
 from .._introspection import signature
 from ..worker.task import Task
+from .callee import callee_of
 from .options import Invocation, arguments
 
 if TYPE_CHECKING:
@@ -32,6 +33,8 @@ VARIADIC = (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD)
 #: The position or the keyword of an argument, or else `RESULT`.
 Slot = Union[int, str, None]
 RESULT: Final = None
+#: Marks the result of a lambda that must be rebuilt from the annotation of its callee.
+CALLEE = "callee"
 
 
 class Encoded(NamedTuple):
@@ -86,8 +89,16 @@ class FunctionValues:
         """Returns the result to store, which is marked if it must be rebuilt."""
         encoded = self._encode(RESULT, value, allows_fragments)
         if _results.is_marked(encoded.data):  # Without a marker of its own, the result would be taken for a marker.
-            return _results.typed(self._convert(RESULT, value, is_plain_kind=False).data)
+            return _results.typed(self.encode_annotated_result(value))
         return _results.typed(encoded.data) if encoded.is_typed else encoded.data
+
+    def encode_annotated_result(self, value: Any) -> Any:
+        """Returns the unmarked JSON form from which `decode_result` rebuilds the value."""
+        return self._convert(RESULT, value, is_plain_kind=False).data
+
+    @property
+    def has_result_annotation(self) -> bool:
+        return self._signature.return_annotation is not Parameter.empty
 
     def decode_result(self, data: Any) -> Any:
         return self._decode(RESULT, data)
@@ -203,6 +214,8 @@ class StepValues(FunctionValues):
     def __init__(self, body: Callable[..., Any], default: Callable[[Any], Any] | None, client: Client) -> None:
         super().__init__(body, default)
         self._client = client
+        # The lambda's variables can change before an undo reads the result.
+        self._callee = callee_of(body)
 
     def encode_step_result(self, value: Any) -> Any:
         try:
@@ -213,6 +226,8 @@ class StepValues(FunctionValues):
 
             with suppress(TypeError):
                 return tagged.encode(value, functools.partial(handles.encode, self._client))
+            with suppress(TypeError):
+                return {_results.MARK: CALLEE, "value": self._callee_values().encode_annotated_result(value)}
             if getattr(self._body, "__name__", None) == "<lambda>" and "annotation" in str(error):
                 advice = "a lambda cannot have one, so pass an annotated function, as in `task.step(name, function, *args)`"
                 raise TypeError(f"{error}; {advice}") from None
@@ -223,7 +238,15 @@ class StepValues(FunctionValues):
             return self.decode_result(data)
         if not _results.is_marked(data):
             return data
+        if data[_results.MARK] == CALLEE:
+            return self._callee_values().decode_result(data["value"])
         from .._codec import tagged  # noqa: PLC0415
         from . import handles  # noqa: PLC0415
 
         return tagged.decode(data, functools.partial(handles.decode, self._client))
+
+    def _callee_values(self) -> FunctionValues:
+        values = None if self._callee is None else FunctionValues(self._callee, None)
+        if values is None or not values.has_result_annotation:
+            raise TypeError("cannot rebuild the result: the step's lambda no longer calls an annotated function")
+        return values
