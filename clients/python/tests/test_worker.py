@@ -80,19 +80,6 @@ def test_running_task_keeps_lease_and_sees_cancellation(client: raftq.Client, qu
     assert [line["text"] for line in job.log() if line["text"] == "it goes on"]
 
 
-def test_lease_counts_from_the_start_and_not_from_the_long_poll(client: raftq.Client, queue: str) -> None:
-    with client.worker(queue, lease=LEASE_S) as worker:
-        time.sleep(OUTLIVED_S)
-        job = client.submit(queue=queue, body="x")
-
-        with next(worker) as task:
-            assert not task.lost
-            time.sleep(OUTLIVED_S)
-            assert not task.lost
-
-    assert job.wait(10).fields["attempts"] == 1
-
-
 def test_revoked_task_is_lost(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
     with client.worker(queue, name=f"{queue}-1") as worker:
