@@ -1,6 +1,7 @@
 import { Api } from "./api.js";
 import { type Backend, createClusterBackend } from "./backend.js";
 import { brand } from "./brand.js";
+import { captureRequest } from "./capture.js";
 import type { JobDefinition, JobOptions, JobRequest } from "./definition.js";
 import { type Declarations, deploy, type DeployChange, type DeployOptions } from "./deploy.js";
 import { Group } from "./group.js";
@@ -70,7 +71,7 @@ export class Raftq {
     payload: NoInfer<Input>,
     { idempotencyKey, signal, ...options }: SubmitOptions = {},
   ): Promise<Job<Result>> {
-    return this.#submitter.submit({ definition, payload, options }, { idempotencyKey, signal });
+    return this.#submitter.submit(captureRequest({ definition, payload, options }), { idempotencyKey, signal });
   }
 
   /** Submits all of the jobs or none. On a rejection by the cluster, `error.details.index` identifies the job at fault. */

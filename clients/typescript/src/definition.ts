@@ -1,6 +1,7 @@
 /** Typed job definitions, which submitters and workers share. */
 
 import { brand } from "./brand.js";
+import { captureRequest, type SharedObject } from "./capture.js";
 import type { Job } from "./job.js";
 import { checkOptionNames, invalid } from "./validate.js";
 
@@ -122,6 +123,8 @@ export interface JobRequest<Result = unknown> {
   readonly definition: JobDefinition<unknown, Result, unknown>;
   readonly payload: unknown;
   readonly options: JobOptions;
+  /** @internal */
+  readonly sharedObjects?: readonly SharedObject[];
 }
 
 /** A kind of job. Submitters pass `Input`, and handlers receive `Payload`. The two differ only if a schema converts values. */
@@ -139,9 +142,9 @@ export class JobDefinition<Payload = unknown, Result = unknown, Input = Payload>
     readonly schema?: PayloadSchema<Input, Payload>,
   ) {}
 
-  /** Describes a job for `submitAll`, `submitEach`, `job.all` or a schedule. */
+  /** Describes a job for `submitAll`, `submitEach`, `job.all` or a schedule, with copies of the arguments. */
   with(payload: Input, options: JobOptions = {}): JobRequest<Result> {
-    return { definition: this, payload, options };
+    return captureRequest<Result>({ definition: this, payload, options });
   }
 
   /** Sets the result type of a definition whose payload type comes from a schema. */
@@ -193,10 +196,7 @@ async function parsePayload(schema: PayloadSchema<unknown, unknown>, payload: un
   return valueOf(await schema["~standard"].validate(payload));
 }
 
-/**
- * Fails with `wrap` of an `invalid` error if the schema rejects the payload. Only an asynchronous schema yields a promise.
- * Await nothing else, because an `await` lets the submitter change the payload before it is encoded.
- */
+/** Fails with `wrap` of an `invalid` error if the schema rejects the payload. Only an asynchronous schema yields a promise. */
 export function checkPayload(
   schema: PayloadSchema<unknown, unknown> | undefined,
   payload: unknown,

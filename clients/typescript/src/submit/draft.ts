@@ -1,6 +1,7 @@
 /** Turns job requests into drafts that middleware can change, and drafts into job specs. */
 
 import { types } from "node:util";
+import { checkUnchanged } from "../capture.js";
 import {
   type Dependency,
   JOB_OPTION_NAMES,
@@ -35,11 +36,13 @@ export type SubmitMiddleware = <T>(submission: Submission, next: () => Promise<T
 /** Returns the negative offset of an earlier request in the same batch. */
 export type OffsetLookup = (request: JobRequest) => number | undefined;
 
-export function createDraft({ definition, payload, options }: JobRequest): JobDraft {
+export function createDraft(request: JobRequest): JobDraft {
+  const { definition, payload, options } = request;
   if (!(definition instanceof JobDefinition)) {
     throw invalid("job", "expected a definition from defineJob(), or definition.with(payload) in a batch or schedule");
   }
   checkOptionNames(options, JOB_OPTION_NAMES);
+  checkUnchanged(request);
 
   const { defaults, kind } = definition;
   // V8 gives each object that adds properties to a leading spread its own hidden class, which makes every read slow.
