@@ -28,6 +28,7 @@ export type ErrorCode =
   | "outcome_unknown"
   | "queue_full"
   | "result_deleted"
+  | "result_discarded"
   | "step_failed"
   | "timeout"
   | "too_large"

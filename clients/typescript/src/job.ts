@@ -7,6 +7,7 @@ import { brand } from "./brand.js";
 import { JobFailedError, RaftqError } from "./errors.js";
 import { encodeJson } from "./json.js";
 import { withQuery } from "./request.js";
+import { checkResult } from "./results.js";
 import { withLinkedController } from "./signals.js";
 import { clearTimeout, setTimeout } from "./timers.js";
 import { Call } from "./transport/call.js";
@@ -300,7 +301,7 @@ export class Job<Result = unknown> {
     const job = await followContinuations(await wait(this.id), wait);
 
     const { result, error, summary } = job.outcome;
-    if (job.status === "success") return result as Result;
+    if (job.status === "success") return checkResult(result) as Result;
     const { id: jobId, state, status, fail_reason: reason } = job;
     throw new JobFailedError({ jobId, state, status, reason, error, summary });
   }

@@ -1,6 +1,7 @@
 /** The outcomes of other jobs: of a step's children, a job's dependencies or a group's members. */
 
 import { JobFailedError, RaftqError, USUAL_STATES } from "./errors.js";
+import { isRecord } from "./json.js";
 import type { JobState, JobStatus, WireResult, WireResultPage } from "./wire.js";
 
 export class JobOutcome<Result = unknown> {
@@ -39,7 +40,7 @@ export class JobOutcome<Result = unknown> {
   /** Returns the result if the job has succeeded. Otherwise throws `job_failed`, `result_deleted` or `not_final`. */
   result(): Result {
     const { id, state, status, failReason, error, summary } = this;
-    if (status === "success") return this.value as Result;
+    if (status === "success") return checkResult(this.value) as Result;
     if (status === "error" || status === "canceled" || status === "buried") {
       throw new JobFailedError({ jobId: id, state: state as JobState, status, reason: failReason, error, summary });
     }
@@ -47,6 +48,20 @@ export class JobOutcome<Result = unknown> {
     if (status === "deleted") throw deletedError(`the result of job ${id}`, details);
     throw new RaftqError("not_final", `cannot read the result of job ${id}: it is ${state}; wait for it`, { details });
   }
+}
+
+/** Returns an error for the marker that a Python worker stores instead of a result that it could not encode. */
+export function discardedError(result: unknown): RaftqError | undefined {
+  if (!isRecord(result) || result.$raftq !== "discarded") return undefined;
+  const message = `cannot read the result: the job's Python worker could not encode it: ${String(result.value)}`;
+  return new RaftqError("result_discarded", message);
+}
+
+/** Returns a job's result, unless it was discarded. */
+export function checkResult(result: unknown): unknown {
+  const error = discardedError(result);
+  if (error) throw error;
+  return result;
 }
 
 /** Yields the outcomes on all pages, and then throws if members of a group are missing from those pages. */

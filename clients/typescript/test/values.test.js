@@ -163,3 +163,30 @@ test("submit_payload_that_middleware_encodes_is_not_checked_after_decoding", asy
 
   assert.deepEqual((await job.info()).payload, { $date: 5 });
 });
+
+test("submit_reused_payload_through_asynchronous_middleware_keeps_each_value", async (t) => {
+  const { raftq } = startWorkflow(t, cluster, assert.fail);
+  raftq.use((_submission, next) => Promise.resolve().then(next));
+  const payload = {};
+
+  const jobs = await Promise.all([1, 2].map((id) => raftq.submit(defineJob("ship"), Object.assign(payload, { id }))));
+
+  assert.deepEqual((await jobs[0].info()).payload, { id: 1 });
+});
+
+test("read_result_that_a_python_worker_has_discarded_throws", async (t) => {
+  const { raftq, flow } = startWorkflow(t, cluster, (job) =>
+    job.payload === "child"
+      ? { $raftq: "discarded", value: "Order is not JSON serializable" }
+      : job.child("load", flow.with("child")),
+  );
+  const discarded = { code: "result_discarded", message: /Order is not JSON serializable/ };
+
+  const child = await raftq.submit(flow, "child", { groups: [flow.defaults.queue] });
+  const parent = await raftq.submit(flow, "parent");
+
+  await assert.rejects(child.result(), discarded);
+  const [member] = await Array.fromAsync(raftq.group(flow.defaults.queue).results());
+  assert.throws(() => member.result(), discarded);
+  await assert.rejects(parent.result(), { reason: "step_failed", error: discarded.message });
+});

@@ -1,7 +1,7 @@
 /** The steps that the cluster has stored for a job, and a worker's cache of them. */
 
 import { decodeJson, encodeJson } from "../json.js";
-import { JobOutcome } from "../results.js";
+import { discardedError, JobOutcome } from "../results.js";
 import type { WireChild, WireStep, WireStepPage } from "../wire.js";
 import type { EncodedStep } from "./encode.js";
 import { abandonedError, createStepError, type StepFailedError } from "./errors.js";
@@ -49,7 +49,12 @@ function toStoredStep({ result, data, ...step }: WireStep, children: WireChild[]
 /** Only for a step that has an outcome. */
 export function decodeOutcome(step: StoredStep): StepOutcome {
   const { name, status, error, error_type: errorType, reason } = step;
-  if (status === "success") return { value: step.type === "sleep" ? undefined : decodeJson(step.json) };
+  if (status === "success") {
+    const value = step.type === "sleep" ? undefined : decodeJson(step.json);
+    const discarded = step.type === "children" ? (value as unknown[]).map(discardedError).find(Boolean) : undefined;
+    if (!discarded) return { value };
+    return { error: createStepError(name, { error: discarded.message, reason: discarded.code }, undefined) };
+  }
   if (status === "abandoned") return { error: abandonedError(name) };
   const { data, children } = decodeJson(step.json) as { data: unknown; children: WireChild[] };
   // A step that has its own error lists its children only for its undo.
