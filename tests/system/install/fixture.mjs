@@ -13,23 +13,31 @@ const double = defineJob("double");
 async function runJob(node) {
   const worker = node.raftq.worker().handle(double, (number) => 2 * number);
   void worker.run();
-  const job = await node.raftq.submit(double, 21);
-  assert.equal(await job.result(), 42);
+  try {
+    const job = await node.raftq.submit(double, 21);
+    assert.equal(await job.result(), 42);
+  } finally {
+    await worker.stop();
+  }
 }
 
 async function stopLaunchedWorker(node) {
   const command = ["node_modules/.bin/raftq", "worker", "--server", node.server, "--name", "launched"];
   const launcher = spawn(process.execPath, command, { stdio: "ignore", timeout: 60_000 });
   const exited = once(launcher, "exit");
-  const listWorkers = async () => (await fetch(`${node.server}/v1/workers`)).text();
-  while (!(await listWorkers()).includes("launched")) {
-    assert.ok(launcher.exitCode === null && !launcher.killed, "the worker did not register");
-    await sleep(50);
+  try {
+    const listWorkers = async () => (await fetch(`${node.server}/v1/workers`)).text();
+    while (!(await listWorkers()).includes("launched")) {
+      assert.ok(launcher.exitCode === null && !launcher.killed, "the worker did not register");
+      await sleep(50);
+    }
+    const [program] = (await readFile(`/proc/${launcher.pid}/cmdline`, "utf8")).split("\0");
+    assert.match(program, /\/bin\/raftq$/);
+    launcher.kill("SIGTERM");
+    assert.deepEqual(await exited, [0, null]);
+  } finally {
+    launcher.kill("SIGKILL");
   }
-  const [program] = (await readFile(`/proc/${launcher.pid}/cmdline`, "utf8")).split("\0");
-  assert.match(program, /\/bin\/raftq$/);
-  launcher.kill("SIGTERM");
-  assert.deepEqual(await exited, [0, null]);
 }
 
 const node = await startNode();
