@@ -375,6 +375,8 @@ rules! {
         /// A replay must repeat the stored steps, and a signal that no wait matches wakes its job. Nothing but force
         /// discards the undos of a job, and neither a limit nor a conflict policy frees the key of an entity.
         workflows_keep_history,
+        /// Retention waits while all queues are paused, so that a restored backup keeps its jobs until they are checked.
+        pauses_hold_retention,
     }
 }
 

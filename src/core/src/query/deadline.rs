@@ -5,7 +5,11 @@ use raftq_types::{
     ids::{ClusterMs, WallMs},
 };
 
-use crate::{query::deferred_children, rows::UpgradeProgress, state::State};
+use crate::{
+    query::deferred_children,
+    rows::UpgradeProgress,
+    state::{State, pauses::ALL_QUEUES_KEY},
+};
 
 /// Retention's deadline is rounded up to a multiple of this interval. Otherwise, every entry that finishes jobs would
 /// cause a tick later, and each tick would delete too few jobs to form a range.
@@ -23,6 +27,11 @@ impl State {
         }
 
         NextDeadline { cluster: self.next_cluster_deadline(), wall: self.next_wall_deadline() }
+    }
+
+    /// A restore pauses all queues. The jobs that it is meant to recover have often passed their deletion age by then.
+    pub(crate) fn is_retention_paused(&self) -> bool {
+        self.rules().pauses_hold_retention && self.paused.contains(ALL_QUEUES_KEY)
     }
 
     /// Returns whether a tick has work to do regardless of the time.
@@ -59,6 +68,9 @@ impl State {
     }
 
     fn retention_deadline(&self) -> Option<WallMs> {
+        if self.is_retention_paused() {
+            return None;
+        }
         let of_queues = self.retention.due().next().map(|(at, _)| *at);
         let due = self.ended_index.next_deadline(&self.settings).into_iter().chain(of_queues).min()?;
         Some(due.0.checked_next_multiple_of(RETENTION_INTERVAL_MS).map_or(due, WallMs))

@@ -93,6 +93,28 @@ fn deletion_age_of_queue_overrides_the_policy_in_both_directions() {
 }
 
 #[test]
+fn pause_all_queues_keeps_old_jobs_until_they_are_resumed() {
+    let mut leader = TestLeader::default();
+    let age = Some(Some(MINUTE_MS));
+    leader.run(Command::Policy(PolicyChange {
+        archive_after_ms: age,
+        delete_after_ms: age,
+        ..PolicyChange::default()
+    }));
+    configure(&mut leader, "own", deletion(Some(Deletion::AfterMs(MINUTE_MS))));
+    let jobs = ["default", "own"].map(|queue| finished_job(&mut leader, queue));
+
+    leader.run(Command::Pause { queue: None, paused: true });
+    pass(&mut leader, 10 * MINUTE_MS);
+    leader.tick();
+    assert_eq!(jobs.map(|id| exists(&leader, id)), [true; 2]);
+
+    leader.run(Command::Pause { queue: None, paused: false });
+    pass(&mut leader, 1_000);
+    assert_eq!(jobs.map(|id| exists(&leader, id)), [false; 2]);
+}
+
+#[test]
 fn retry_and_deletion_by_user_remove_jobs_from_the_index() {
     let mut leader = TestLeader::default();
     configure(&mut leader, "q", deletion(Some(Deletion::AfterMs(MINUTE_MS))));

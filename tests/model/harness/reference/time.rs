@@ -91,6 +91,9 @@ impl Model {
     /// Deletes the archived jobs that exceed the delete age, then deletes the other jobs that exceed both ages, and
     /// then archives the jobs that exceed the archive age. One tick does a limited amount, oldest first.
     fn apply_retention(&mut self) {
+        if self.paused.contains_key("") {
+            return;
+        }
         let now = self.now.wall.0;
         let archive_after = self.settings.archive_after_ms;
         let delete_after = self.settings.delete_after_ms;

@@ -59,10 +59,12 @@ fn run_due_work(context: &mut ApplyContext, wall_clock: WallClockTrust) {
         chunk -= start_deadline::expire_overdue_jobs(context, chunk);
         chunk -= queue_due_jobs(context, chunk);
         context.run_background_task(BackgroundTask::ArchiveAndDelete, |context| {
-            context.as_retention(|context| {
-                queue_retention::apply_policies(context);
-                retention::apply_policy(context, chunk);
-            });
+            if !context.state.is_retention_paused() {
+                context.as_retention(|context| {
+                    queue_retention::apply_policies(context);
+                    retention::apply_policy(context, chunk);
+                });
+            }
             context.batches().expire();
         });
     }
