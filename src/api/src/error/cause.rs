@@ -111,6 +111,7 @@ impl CauseDetails {
             | StateCause::NoStep { name }
             | StateCause::StepNotWaiting { name }
             | StateCause::LimitExists { name }
+            | StateCause::LimitBlocksJobs { name }
             | StateCause::ScheduleChanged { name }
             | StateCause::NoUniqueJob { name }
             | StateCause::NoBatch { group: name }

@@ -157,6 +157,9 @@ fn plan_limits(context: &ApplyContext, deploy: &Deploy) -> Result<Vec<DeployChan
             Some(declared) => plan_declared_limit(context, deploy, &name, declared)?,
             None => undeclared_action(deploy),
         };
+        if action == DeployAction::Remove {
+            limit::check_removal(context.state, &name, &limit_change(context, &name, DeclaredLimit::default()))?;
+        }
         changes.push(DeployChange { item_type: DeployedType::Limit, name, action });
     }
 

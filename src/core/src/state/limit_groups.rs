@@ -151,9 +151,13 @@ impl State {
 
     /// Drops the removed values of a limit group, unless a live job names the group.
     pub(crate) fn complete_limit_removal(&mut self, name: &Arc<str>) {
-        if self.limits.get(name).is_some_and(LimitGroup::is_removed) && self.shared.shapes.count_with_limit(name) == 0 {
+        if self.limits.get(name).is_some_and(LimitGroup::is_removed) && !self.has_jobs_with_limit(name) {
             self.edit_limit(name, |group| *group = group.without_removed());
         }
+    }
+
+    pub(crate) fn has_jobs_with_limit(&self, name: &str) -> bool {
+        self.shared.shapes.count_with_limit(name) > 0
     }
 
     /// Makes a limit group the last that is evicted.

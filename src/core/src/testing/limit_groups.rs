@@ -8,7 +8,7 @@ use raftq_types::{
     deploy::DeclaredLimit,
     feature_level::FeatureLevel,
     ids::JobId,
-    refusal::{FieldCause, Refusal},
+    refusal::{FieldCause, Refusal, StateCause},
     schedule::{Missed, Overlap, Timing},
 };
 
@@ -160,4 +160,22 @@ fn retry_job_of_removed_limit_is_rejected() {
     let response = run(&mut replica, Command::Requeue { ids: vec![JobId(1)] });
 
     assert_eq!(response, CommandResponse::Jobs(vec![Err(unknown("db"))]));
+}
+
+#[test]
+fn remove_limit_of_zero_is_rejected_while_it_has_jobs() {
+    let mut replica = TestReplica::default();
+    deploy(&mut replica, "api", 0);
+    submit(&mut replica, &["limits=api"]);
+    let change = LimitChange { max: Some(None), rate: Some(None), delay_ms: None };
+    let deletion = Command::EditLimit { name: "api".into(), change };
+    let pruning = Command::Deploy(Deploy { application: "shop".into(), prune: true, ..Deploy::default() }.into());
+
+    for command in [deletion.clone(), pruning] {
+        let rejection = StateCause::LimitBlocksJobs { name: "api".into() }.into();
+        assert_eq!(run(&mut replica, command), CommandResponse::Refused(rejection));
+    }
+
+    cancel(&mut replica, 1);
+    assert_eq!(run(&mut replica, deletion), CommandResponse::Done);
 }

@@ -3,7 +3,6 @@
 import { now } from "../shared/api.js";
 import { button, card, joined, meter, searchField } from "../shared/controls.js";
 import { coming, digits, form, h } from "../shared/dom.js";
-import { quote, scanJobs } from "../shared/job-queries.js";
 import { guarded } from "../shared/permissions.js";
 import { change } from "../shared/settings.js";
 import { countField, durationField, parseCount, parseDuration } from "../shared/typed-values.js";
@@ -98,26 +97,8 @@ function editLimit(limit) {
   const delay = durationField({ name: "delay", apiName: "delay_ms", label: "Delay all jobs for", hint });
   return form(`Edit the limit ${limit.name}`, "Save", [...limitFields(limit), delay], async (values) => {
     const changes = await changedSettings(limit, values);
-    if (!values.max.trim() && !values.rate.trim()) await checkRemoval(limit);
     if (Object.keys(changes).length > 0) await save(limit.name, changes);
   });
-}
-
-/**
- * A removed limit stays until its jobs have finished, which a maximum of 0 would prevent forever.
- * @param {Limit} limit
- */
-async function checkRemoval({ name, max }) {
-  if (max !== 0) return;
-  const selection = {
-    status: "queued,delayed,blocked,buried,reserved,running,canceling",
-    filter: `limits = ${quote(name)}`,
-  };
-  const { jobs } = await scanJobs({ ...selection, fields: "id" }, { maxJobs: 1 });
-  if (jobs.length > 0)
-    throw new Error(
-      "cannot remove the limit: its maximum of 0 would keep blocking its unfinished jobs; raise it first",
-    );
 }
 
 /**

@@ -273,6 +273,10 @@ pub enum StateCause {
     ParentUndone {
         id: JobId,
     },
+    /// The limit to remove is 0, and live jobs name it. Requires feature level 16.
+    LimitBlocksJobs {
+        name: Box<str>,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.

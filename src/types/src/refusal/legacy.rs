@@ -163,6 +163,7 @@ texts!(StateCause {
     StepUndone { name } => "step {name} was undone",
     NotDiverged => "the job has not diverged",
     KeyOfEntity { id } => "workflow {id} receives signals under this key",
+    LimitBlocksJobs { name } => "the limit {name} blocks jobs",
     ParentUndone { id } => "the parent workflow {id} was undone",
     NoUniqueJob { name } => "no live job has the key {name}",
     BudgetSpent => "the cluster is busy with other work; retry shortly",

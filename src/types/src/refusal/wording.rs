@@ -239,6 +239,13 @@ fn several_runs(group: &str) -> String {
     )
 }
 
+fn limit_blocks_jobs(name: &str) -> String {
+    format!(
+        "cannot remove the limit {name}: its maximum of 0 would keep blocking its unfinished jobs; raise it first with \
+         `raftq limit set {name} MAX`, or cancel the jobs"
+    )
+}
+
 fn parent_undone(id: JobId) -> String {
     format!(
         "cannot retry the job: it is a part of workflow {id}, which has begun or finished its undos, so nothing would \
@@ -284,6 +291,7 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::AmbiguousCallback { group, earlier } => ambiguous_callback(group, *earlier),
         StateCause::SeveralRuns { group } => several_runs(group),
         StateCause::LimitExists { name } => format!("the limit {name} already exists; edit it, or choose another name"),
+        StateCause::LimitBlocksJobs { name } => limit_blocks_jobs(name),
         StateCause::ScheduleChanged { name } => format!("the schedule {name} has changed meanwhile; repeat the edit"),
         StateCause::StepNotWaiting { name } => format!("cannot send the signal: step '{name}' is not waiting for it"),
         StateCause::NotRestartable => NOT_RESTARTABLE.to_owned(),

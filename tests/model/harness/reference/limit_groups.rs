@@ -15,7 +15,7 @@ use raftq_types::{
 use super::{
     Model,
     job::Job,
-    rejections::invalid,
+    rejections::{conflict, invalid},
     validation::{TEN_YEARS_MS, is_valid_rate},
 };
 
@@ -95,6 +95,9 @@ impl Model {
         let mut kept = group.clone();
         kept.drop_removed();
         let is_removal = (change.max.unwrap_or(kept.max), change.rate.unwrap_or(kept.rate)) == (None, None);
+        if is_removal && is_named && change.max == Some(None) && group.max == Some(0) {
+            return Err(conflict());
+        }
         let source = |has_value| match (is_removal, has_value) {
             (false, _) => LimitSource::Operator,
             (true, true) => LimitSource::Removed,

@@ -1,13 +1,11 @@
 //! `raftq limit`: shows and changes the concurrency, rate and delay of limit groups.
 
-use std::{pin::pin, time::Duration};
+use std::time::Duration;
 
-use futures::TryStreamExt;
 use raftq_api::{
-    EditLimitRequest, ErrorBody, Field, JobStatus, LimitGroupView, Rate,
+    EditLimitRequest, Field, JobStatus, LimitGroupView, Rate,
     endpoints::{JobListQuery, ListLimits, SetLimit, ShowLimit},
 };
-use raftq_types::error_code::ErrorCode;
 
 use crate::{
     context::CliContext,
@@ -86,7 +84,6 @@ pub async fn limit(context: &CliContext, verb: LimitVerb) -> CliResult {
         LimitVerb::List => return list(context).await,
         LimitVerb::Show { name } => (name, EditLimitRequest::default()),
         LimitVerb::Delete { name } => {
-            Box::pin(check_deletion(context, &name)).await?;
             (name, EditLimitRequest { max: Some(None), rate: Some(None), ..Default::default() })
         }
         LimitVerb::Set(LimitSetArgs { name, max, rate, delay }) => {
@@ -129,39 +126,16 @@ pub async fn limit(context: &CliContext, verb: LimitVerb) -> CliResult {
     Ok(ExitKind::Ok)
 }
 
-/// A deleted limit stays until its jobs have finished, which a limit of 0 would prevent forever.
-async fn check_deletion(context: &CliContext, name: &str) -> Result<(), CliError> {
-    if context.request(ShowLimit(name.to_owned())).send_decoded().await?.typed.max != Some(0) {
-        return Ok(());
-    }
-
-    let mut pages = pin!(context.list_jobs::<JobJson>(jobs_of(name, &JobStatus::LIVE, 1)));
-    while let Some(jobs) = pages.try_next().await? {
-        if !jobs.is_empty() {
-            let message = format!(
-                "cannot delete limit group {name}: its limit of 0 would keep blocking its unfinished jobs; \
-                 raise it first with `raftq limit set {name} MAX`, or cancel the jobs"
-            );
-            return Err(CliError::Rejected(ErrorBody::new(ErrorCode::Conflict.as_str(), message)));
-        }
-    }
-    Ok(())
-}
-
-fn jobs_of(name: &str, statuses: &[JobStatus], page_size: usize) -> JobListQuery {
-    JobListQuery {
-        status: Some(JobStatus::join(statuses)),
-        filter: Some(format!("limits = {}", serde_json::Value::from(name))),
-        fields: Some(Field::join(&[Field::Id])),
-        limit: Some(page_size),
-        ..JobListQuery::default()
-    }
-}
-
 /// Names the running jobs that the user can see. A token may read limits but no jobs, so a failure omits the line.
 async fn describe_holders(context: &CliContext, group: &LimitGroupView) -> Option<String> {
     let running = Some(group.running as usize).filter(|count| *count > 0)?;
-    let query = jobs_of(&group.name, &JobStatus::LEASED, HOLDERS_SHOWN_MAX);
+    let query = JobListQuery {
+        status: Some(JobStatus::join(&JobStatus::LEASED)),
+        filter: Some(format!("limits = {}", serde_json::Value::from(&*group.name))),
+        fields: Some(Field::join(&[Field::Id])),
+        limit: Some(HOLDERS_SHOWN_MAX),
+        ..JobListQuery::default()
+    };
     let holders = context.read_job_page::<JobJson>(&query).await.ok()?.jobs;
 
     let ids = holders.iter().map(|job| job.id().to_string()).collect::<Vec<_>>().join(", ");

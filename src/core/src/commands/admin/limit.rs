@@ -48,9 +48,22 @@ pub fn create_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitC
 
 /// Applies a change that has been checked. A change that would leave the group without a limit is a removal.
 pub fn apply_change(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) {
-    let kept = context.state.limits.get(name).map_or_default(LimitGroup::without_removed);
-    let is_removal = change.max.unwrap_or(kept.max).is_none() && change.rate.unwrap_or(kept.rate).is_none();
-    edit(context, name, change, is_removal);
+    edit(context, name, change, is_removal(context.state, name, change));
+}
+
+fn is_removal(state: &State, name: &str, change: &LimitChange) -> bool {
+    let kept = state.limits.get(name).map_or_default(LimitGroup::without_removed);
+    change.max.unwrap_or(kept.max).is_none() && change.rate.unwrap_or(kept.rate).is_none()
+}
+
+/// Checks the removal of the values that `change` names. A removed maximum stays until its jobs have finished, which a
+/// maximum of 0 would prevent forever.
+pub fn check_removal(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal> {
+    let removes_zero = change.max == Some(None) && state.limits.get(name).is_some_and(|group| group.max == Some(0));
+    if removes_zero && state.rules().jobs_keep_their_limits && state.has_jobs_with_limit(name) {
+        return Err(StateCause::LimitBlocksJobs { name: name.into() }.into());
+    }
+    Ok(())
 }
 
 /// Removes the values that `change` names.
@@ -102,6 +115,10 @@ fn check(state: &State, name: &str, change: &LimitChange) -> Result<(), Refusal>
     limits::check_name("name", name)?;
     change.rate.flatten().map_or(Ok(()), |rate| rate.check("rate"))?;
     limits::check_range("delay_ms", change.delay_ms.unwrap_or(0), 0, limits::DELAY_MS_MAX)?;
+    if is_removal(state, name, change) {
+        check_removal(state, name, change)?;
+    }
+
     let defines = change.max.flatten().is_some() || change.rate.flatten().is_some();
     let (count, is_counted) = if state.rules().unbounded_classes {
         (state.limits.explicit_count(), state.limits.get(name).is_some_and(|group| !group.is_implicit))
