@@ -166,7 +166,13 @@ fn narrow_to_job(submitter: &Token, user: &Arc<str>) -> Token {
     }
 }
 
+/// A renewal may have gained roles or queues since. The credential still has only the old token's permissions.
 fn renews(new: &Token, old: &Token) -> bool {
-    (&new.user, new.speaks_for_others, new.roles) == (&old.user, old.speaks_for_others, old.roles)
-        && (&new.queues, &new.tenant, &new.run_as) == (&old.queues, &old.tenant, &old.run_as)
+    let has_roles = old.roles.granted().all(|role| new.roles.allows(role));
+    let has_queues =
+        new.queues.is_empty() || (!old.queues.is_empty() && old.queues.iter().all(|queue| new.reaches(queue)));
+    has_roles
+        && has_queues
+        && (&new.user, new.speaks_for_others) == (&old.user, old.speaks_for_others)
+        && (&new.tenant, &new.run_as) == (&old.tenant, &old.run_as)
 }

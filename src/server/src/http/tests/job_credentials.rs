@@ -93,6 +93,24 @@ async fn revoke_submitting_token_ends_credentials_of_descendants_and_runs() {
 }
 
 #[tokio::test]
+async fn edit_renewal_keeps_credentials_of_expired_token_while_it_covers_them() {
+    let cluster = SecuredCluster::start(1).await;
+    let old = cluster.token("ann", &["submit"], &["q"]).await;
+    let credential = cluster.start_command(&old).await.credential;
+    let renewal = cluster.token("ann", &["submit"], &["q"]).await;
+    cluster.expire(&old).await;
+    let path = format!("/v1/tokens/{}", renewal.id());
+
+    cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"roles":["operate"],"queues":["q*","r"]}"#).await.ok();
+    cluster.submit_as(&credential, COMMAND).await;
+    cluster.post_as(&credential, "/v1/jobs", r#"{"shell":"true","queue":"r"}"#).await.assert_status(403);
+
+    cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"queues":["r"]}"#).await.ok();
+    assert_eq!(cluster.get_as(&credential, "/v1/jobs").await.error_details()["reason"], "submitter_token");
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn delete_expired_token_of_schedule_is_rejected_until_revoked() {
     let cluster = SecuredCluster::start(1).await;
     let old = cluster.token("ann", &["operate"], &[]).await;
