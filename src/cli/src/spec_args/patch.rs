@@ -9,7 +9,6 @@ use crate::error::CliError;
 
 impl JobArgs {
     pub fn patch(&self) -> Result<Map<String, Value>, CliError> {
-        self.check_deadline()?;
         self.check_mistakes()?;
 
         let directory = self.cwd.as_deref().map(|cwd| resolve_working_dir(Some(cwd))).transpose()?;

@@ -19,7 +19,7 @@ const OCCURRENCES_SHOWN: usize = 3;
 
 pub async fn parse(QueryParams(query): QueryParams<ParseQuery>, call: ApiRequest) -> JsonResult<ParseResponse> {
     let milliseconds = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let now = WallMs(call.http.node.clock().wall_ms());
+    let now = call.now();
     let time_zone = query.time_zone.as_deref().unwrap_or("UTC");
 
     let response = ParseResponse {

@@ -444,6 +444,11 @@ impl ApiRequest {
         self.principal.read_scope()
     }
 
+    /// Returns this node's wall time.
+    pub fn now(&self) -> WallMs {
+        WallMs(self.http.node.clock().wall_ms())
+    }
+
     /// Returns the error for a job that does not exist or is hidden from the request's token.
     pub fn job_not_found(&self, id: JobId) -> ApiError {
         self.read_scope()

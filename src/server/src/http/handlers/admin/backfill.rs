@@ -42,7 +42,7 @@ pub async fn backfill(
 ) -> JsonResult<BackfillResponse> {
     call.leader_only().await?;
     let (calendar, mut index) = read_calendar(&call, &name).await?;
-    let range = slots(&calendar, request, WallMs(call.http.node.clock().wall_ms()))?;
+    let range = slots(&calendar, request, call.now())?;
     let mut times = range.clone();
     if request.missing == Some(true) {
         let view = call.view().await?;

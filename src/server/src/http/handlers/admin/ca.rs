@@ -83,7 +83,7 @@ pub async fn rotate(WithBody(call, request): WithBody<CaRotation>) -> JsonResult
         return Ok(progress(&keyring, waiting_for_nodes));
     }
 
-    let now_ms = call.http.node.clock().wall_ms();
+    let now_ms = call.now().0;
     let mut outdated = OutdatedWorkers::default();
     if matches!(keyring.rotation, Rotation::Prepared { .. }) && !request.force {
         let view = call.view().await?;
@@ -109,7 +109,7 @@ pub(super) fn active_keyring(call: &ApiRequest) -> Result<Arc<Keyring>, ApiError
 }
 
 pub(super) fn trust(call: &ApiRequest, keyring: &Keyring) -> ClusterTrust {
-    let now = WallMs(call.http.node.clock().wall_ms());
+    let now = call.now();
     let token = call.principal.verified_token();
     ClusterTrust {
         ca: keyring.api_bundle(),
@@ -149,7 +149,7 @@ fn keyring_to_adopt(call: &ApiRequest, request: CaAdoption) -> Result<Keyring, A
         peer: CertKeyPair { certificate: request.peer_certificate, key: request.peer_key },
         api: CertKeyPair { certificate: request.api_certificate, key: request.api_key },
     };
-    let now_ms = call.http.node.clock().wall_ms();
+    let now_ms = call.now().0;
 
     let invalid_ca = |error: TlsError| ApiError::invalid("ca", &error.to_string());
     let keyring = Keyring::new(signer, request.lifetime_s, now_ms).map_err(invalid_ca)?;

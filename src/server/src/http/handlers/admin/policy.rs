@@ -4,7 +4,6 @@ use raftq_api::{NoticeView, PolicyRequest, PolicyResponse, PolicyView, endpoints
 use raftq_raft::Consistency;
 use raftq_types::{
     command::Command,
-    ids::WallMs,
     limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
 };
 
@@ -79,7 +78,7 @@ pub async fn preview(WithBody(call, request): WithBody<PolicyRequest>) -> JsonRe
     let cap_ms = request.delete_after_ms.flatten().filter(|delete_ms| delays_deletion(archive_ms, *delete_ms));
     let archive_after_ms = cap_ms.or(archive_ms);
 
-    let now = WallMs(call.http.node.clock().wall_ms());
+    let now = call.now();
     let count = call.run_reader(view, move |view| Ok(count_deletable(view, now, archive_after_ms, delete_ms)));
     let response = PolicyPreview { archive_after_ms, would_delete: count.await? };
     Ok(JsonResponse::json(&response).at_index(current.index))

@@ -65,7 +65,7 @@ pub async fn set_pool(WithBody(call, request): WithBody<PoolRequest>) -> JsonRes
 
 pub async fn queues(call: ApiRequest) -> JsonResult<QueueList> {
     let view = call.view().await?;
-    let now = call.http.node.clock().wall_ms();
+    let now = call.now().0;
     let scope = call.read_scope();
     let result = query_state(&view, |state| queue_list(state, &call.http.history, now, scope.as_ref()));
     Ok(JsonResponse::json(&result.value).at_index(result.index))

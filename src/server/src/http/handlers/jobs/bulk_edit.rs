@@ -12,7 +12,7 @@ use raftq_raft::StateView;
 use raftq_types::{
     applied::{CommandResponse, JobBrief},
     command::{Command, JobEdit},
-    ids::{JobId, Priority},
+    ids::{JobId, Priority, WallMs},
     refusal::Refusal,
 };
 
@@ -105,6 +105,7 @@ async fn next_commands(
     let view = call.view().await?;
     let selection = selection.selection.clone();
     let patch = Arc::clone(patch);
+    let now = call.now();
     let mut remaining = std::mem::take(pending);
 
     let build = move || {
@@ -113,7 +114,7 @@ async fn next_commands(
         while bytes < PROPOSED_BYTES_MAX
             && let Some(next) = remaining.pop_front()
         {
-            let Some((id, edit)) = build_if_selected(&view, &selection, next.id, &patch) else {
+            let Some((id, edit)) = build_if_selected(&view, &selection, next.id, &patch, now) else {
                 // If an earlier attempt of the request edited this job, the idempotency key returns that result.
                 let edit = Box::new(JobEdit { spec: Ok(None), read_at: None });
                 commands.push((next, Command::Edit { id: next.id, edit }));
@@ -131,13 +132,19 @@ async fn next_commands(
 }
 
 /// Returns the job to edit, and its edit, unless the job no longer matches.
-fn build_if_selected(view: &StateView, selection: &Selection, id: JobId, patch: &Patch) -> Option<(JobId, JobEdit)> {
+fn build_if_selected(
+    view: &StateView,
+    selection: &Selection,
+    id: JobId,
+    patch: &Patch,
+    now: WallMs,
+) -> Option<(JobId, JobEdit)> {
     let selector = &selection.selector;
     let id = if selection.is_unconditional() { editable_job(view, selector.scope.as_ref(), id) } else { id };
 
     let mut found = read::read_job(view, id, &selector.with_filter_fields(&[]));
     let matches = found.value.as_mut().is_some_and(|parts| selector.matches(&*found.rows, parts));
-    matches.then(|| (id, build_edit(&found, id, patch)))
+    matches.then(|| (id, build_edit(&found, id, patch, now)))
 }
 
 async fn propose(

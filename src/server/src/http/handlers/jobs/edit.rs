@@ -7,8 +7,8 @@ use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     command::{Command, JobEdit},
-    ids::{Index, JobId},
-    job::{Job, Spec},
+    ids::{Index, JobId, WallMs},
+    job::{Job, Spec, StartTime},
     refusal::Refusal,
     workflow::Workflow,
 };
@@ -30,6 +30,7 @@ use crate::{
 
 const RESTART_REQUIRED: &str = "the workflow has run steps with its old arguments; restart it with --from STEP, or keep \
                                 those steps with --keep-steps (in the API, from_step or keep_steps)";
+const EXPIRES_BEFORE_START: &str = "the job would expire before it can start; the time counts from now, so extend it with --expire to include the delay";
 
 /// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges
 /// again, so that concurrent edits do not overwrite each other. If the body has a `version`, the edit is rejected
@@ -43,7 +44,8 @@ pub async fn edit(JobPath(requested): JobPath, call: ApiRequest) -> JsonResult<J
 
         // A large body is merged on a blocking thread, because each nesting level is parsed again.
         let patch_copy = Arc::clone(&patch);
-        let edit = call.decode_with(move |_| Ok(build_edit(&read::read_job(&view, id, &[]), id, &patch_copy)));
+        let now = call.now();
+        let edit = call.decode_with(move |_| Ok(build_edit(&read::read_job(&view, id, &[]), id, &patch_copy, now)));
         let edit = edit_command(id, edit.await?, &patch);
 
         let command = match patch.version {
@@ -86,7 +88,7 @@ pub(super) fn edit_command(id: JobId, edit: JobEdit, patch: &Patch) -> Command {
 
 /// Builds the edit to propose. An invalid edit is also proposed, and the state machine rejects it, so that a retry with
 /// the same idempotency key gets the original response regardless of the job's current state.
-pub(super) fn build_edit(result: &WithRows<Option<JobParts>>, id: JobId, patch: &Patch) -> JobEdit {
+pub(super) fn build_edit(result: &WithRows<Option<JobParts>>, id: JobId, patch: &Patch, now: WallMs) -> JobEdit {
     let old = result.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
     let lowers_needs = patch.names_needs() && result.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
@@ -97,6 +99,9 @@ pub(super) fn build_edit(result: &WithRows<Option<JobParts>>, id: JobId, patch: 
             .and_then(|new| match &result.value {
                 Some(parts) if patch.restart.is_none() && mixes_arguments(&parts.job, &old, &new) => {
                     Err(Refusal::invalid("from_step", RESTART_REQUIRED))
+                }
+                Some(parts) if delays_past_deadline(&parts.job, &old, &new, now) => {
+                    Err(Refusal::invalid("expire_ms", EXPIRES_BEFORE_START))
                 }
                 _ => Ok(new),
             })
@@ -114,4 +119,16 @@ fn mixes_arguments(job: &Job, old: &Spec, new: &Spec) -> bool {
     let is_editable = !job.status().is_final() && job.lease().is_none();
     let has_steps = job.workflow().is_some_and(Workflow::has_steps);
     is_editable && has_steps && new.ops.get(op).is_some_and(|new| new.payload != old.ops[op].payload)
+}
+
+/// Returns whether the edit would leave the job no time to start. Both of these changes restart its deadline.
+fn delays_past_deadline(job: &Job, old: &Spec, new: &Spec, now: WallMs) -> bool {
+    let delay_ms = match new.when {
+        StartTime::Delay(delay_ms) if new.when != old.when => delay_ms,
+        StartTime::RunAt(at) => at.0.saturating_sub(now.0),
+        _ => return false,
+    };
+    let is_changed = new.when != old.when || new.policy.start_deadlines_ms != old.policy.start_deadlines_ms;
+    let deadline_ms = new.policy.start_deadlines_ms.get(&(job.current() as u32));
+    is_changed && !job.has_steps() && deadline_ms.is_some_and(|deadline_ms| *deadline_ms <= delay_ms)
 }

@@ -156,7 +156,7 @@ fn lease_ownership(call: &ApiRequest, view: &StateView, attempt_id: AttemptId) -
     };
 
     // The lease was granted before tokens were in use, or finished before feature level 8.
-    let now = call.http.node.clock().wall_ms();
+    let now = call.now().0;
     let is_recent = attempt.ended_at.is_some_and(|end| now < end.0 + WORKER_NAME_VALID_MS);
     let is_own = |user: &str| query_state(view, |state| state.worker_owner(&attempt.worker) == Some(user)).value;
     ownership(user.is_some_and(|user| !is_recent || !is_own(user)))

@@ -13,7 +13,6 @@ use raftq_types::{
     applied::CommandResponse,
     command::{Command, MemberReplacement},
     error_code::ErrorCode,
-    ids::WallMs,
     limits,
 };
 use tokio::time::Instant;
@@ -170,7 +169,7 @@ async fn read_groups<T: Send + 'static>(
     query: impl FnOnce(&GroupReader<'_>, &StateView) -> T + Send + 'static,
 ) -> Result<AtIndex<T>, ApiError> {
     let scope = call.read_scope();
-    let now = WallMs(call.http.node.clock().wall_ms());
+    let now = call.now();
     let user = call.context.principal.clone();
     let sender = headers::parent_job(&call.headers)?;
     call.run_reader(view, move |view| {

@@ -10,7 +10,7 @@ use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
     command::{Claim, ClaimTarget, Command, CommandRequest},
-    ids::{JobId, WallMs},
+    ids::JobId,
     refusal::Refusal,
 };
 use tokio::time::Instant;
@@ -199,7 +199,7 @@ async fn open_view(call: &ApiRequest, consistency: Consistency) -> Result<StateV
 /// has applied the entries of earlier terms.
 fn skip_if_idle(call: &ApiRequest, request: &CommandRequest, view: &StateView) -> Option<Attempt> {
     let term = call.http.leadership().borrow().term;
-    let wall = WallMs(call.http.node.clock().wall_ms());
+    let wall = call.now();
 
     view.with_state(|reading| {
         call.http.waiters.claims.observe(reading.state());

@@ -18,7 +18,6 @@ use raftq_raft::Consistency;
 use raftq_types::{
     applied::CommandResponse,
     command::{Command, WorkerChange, WorkerRegistration},
-    ids::WallMs,
     refusal::Refusal,
 };
 use serde_json::value::RawValue;
@@ -49,7 +48,7 @@ const EXPIRY_MARGIN_MS: u64 = 5_000;
 pub async fn workers(call: ApiRequest) -> JsonResult<WorkerListResponse<WorkerView>> {
     let view = call.view().await?;
     let leader_pool = call.http.leadership().borrow().leader.as_ref().map(|leader| format!("pool-{}", leader.id));
-    let now = call.http.node.clock().wall_ms();
+    let now = call.now().0;
     let scope = call.read_scope();
     let viewer = ViewerContext { leader_pool: leader_pool.as_deref(), now, scope: scope.as_ref() };
     let result = query_state(&view, |state| WorkerListResponse {
@@ -74,7 +73,7 @@ pub async fn put(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<WorkerR
     let request = call.decode_with(|body| Ok(decode_request(body)?)).await?;
     let change = request.into_queue(id.as_str().into())?;
     if call.http.is_leader() {
-        let now = WallMs(call.http.node.clock().wall_ms());
+        let now = call.now();
         call.http.node.with_state(|reading| call.http.waiters.claims.record_heartbeat(reading.state(), &id, now));
     }
 
