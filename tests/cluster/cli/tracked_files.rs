@@ -87,6 +87,21 @@ fn submit_rows_with_outputs_in_their_shared_input_directory_compares_only_the_ot
 }
 
 #[test]
+fn submit_jobs_that_share_a_directory_or_write_a_file_in_order_runs_them() {
+    let cluster = Cluster::of_one();
+    write(&cluster, "t.csv", "s\na\nb\n");
+    let table = "raftq submit -g fit --table t.csv --key s --wait --shell 'echo {s} >> runs; mkdir -p d'";
+    assert_eq!(runs(&cluster, &format!("{table} --output d/")), "a b");
+    assert_eq!(runs(&cluster, &format!("{table} --output d")), "");
+
+    let fields = r#""groups": ["p"], "outputs": ["runs"]"#;
+    let first = format!(r#"{{"as": "x", "shell": "echo x >> runs", {fields}}}"#);
+    let second = format!(r#"{{"as": "y", "shell": "echo y >> runs", "depends": [["@x", ["success"]]], {fields}}}"#);
+    write(&cluster, "p.jsonl", &format!("{first}\n{second}"));
+    assert_eq!(runs(&cluster, "raftq submit --file p.jsonl --key as --wait"), "x y");
+}
+
+#[test]
 fn submit_after_editing_a_script_outside_the_directory_runs_the_job_again() {
     let cluster = Cluster::of_one();
     let submit = "(mkdir -p sub && cd sub && raftq submit -g fit --key fit --wait --shell 'sh < ../fit.sh')";
@@ -261,6 +276,7 @@ fn submit_with_a_path_that_cannot_be_checked_submits_nothing() {
         ("-g g --key k --output s3://bucket/out -- true", "expected the path"),
         ("-g g --key k --output /only/on/the/worker -- true", "does not exist on this machine"),
         ("-g g --key s --table t.csv --stdout all --output all -- true", "several commands send a stream to it"),
+        ("-g g --key s --table t.csv --output all -- true", "line 3: cannot track the output all: line 2 also writes"),
         ("-g g --key to --table chain.csv --input {from} --output {to} -- true", "line 2 writes to it"),
         ("--output out -- true", "--stdout FILE"),
         ("--file p.jsonl", "requires `--key as`"),

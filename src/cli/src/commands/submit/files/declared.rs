@@ -187,6 +187,8 @@ impl FilePlan {
 
         job.inputs = files.inputs.iter().map(|path| self.paths.resolve(directory, path)).collect();
         job.outputs = files.outputs.iter().map(|path| self.paths.resolve(directory, path)).collect();
+        let directories = files.outputs.iter().zip(&job.outputs).filter(|(path, _)| path.ends_with('/'));
+        self.output_directories.extend(directories.map(|(_, resolved)| resolved.clone()));
         self.jobs.push(job);
         Ok(())
     }

@@ -13,6 +13,7 @@ mod writers;
 
 use std::{
     collections::{BTreeMap, HashSet},
+    path::Path,
     sync::Arc,
 };
 
@@ -33,6 +34,8 @@ const UPSTREAM_DIGEST: &str = "upstream";
 pub struct FilePlan {
     paths: Paths,
     jobs: Vec<JobFiles>,
+    /// The outputs that were declared with a trailing slash.
+    output_directories: HashSet<Arc<str>>,
     /// One record per line, or none if the cluster cannot store them.
     records: Vec<FileRecord>,
     /// The lines whose jobs have another record, or none.
@@ -145,13 +148,7 @@ impl FilePlan {
         writers: &Writers,
         digests: &mut Digests,
     ) -> Result<FileRecord, String> {
-        if let Some(path) = job.outputs.iter().find(|path| job.logs.contains(path) && writers.is_shared_log(path)) {
-            return Err(format!(
-                "cannot track the output {}: several commands send a stream to it, and each would empty it; give each \
-                 its own file, or do not declare a shared log as an output",
-                self.paths.show(path)
-            ));
-        }
+        job.outputs.iter().try_for_each(|path| self.check_output(position, job, path, writers))?;
 
         let inputs = self.read_inputs(position, job, writers, digests)?;
         let incomplete_job = row.id.filter(|_| self.changes.contains_key(&position));
@@ -170,6 +167,28 @@ impl FilePlan {
             self.changes.insert(position, change);
         }
         Ok(record)
+    }
+
+    /// Fails if jobs would overwrite each other's file.
+    fn check_output(&self, position: usize, job: &JobFiles, path: &Arc<str>, writers: &Writers) -> Result<(), String> {
+        let name = self.paths.show(path);
+        if job.logs.contains(path) && writers.is_shared_log(path) {
+            return Err(format!(
+                "cannot track the output {name}: several commands send a stream to it, and each would empty it; give \
+                 each its own file, or do not declare a shared log as an output"
+            ));
+        }
+
+        if !self.output_directories.contains(path)
+            && let Some(line) = writers.concurrent_writer(path, position)
+            && !Path::new(&**path).is_dir()
+        {
+            return Err(format!(
+                "cannot track the output {name}: line {line} also writes it, so one would overwrite the other; give \
+                 each its own file, or end the path with / if it is a directory"
+            ));
+        }
+        Ok(())
     }
 
     fn read_inputs(

@@ -104,6 +104,13 @@ impl<'j> Writers<'j> {
         self.logs.0.get(path).is_some_and(|lines| lines.len() > 1)
     }
 
+    /// Returns the last earlier line with this output, unless the job at `position` depends on it.
+    pub fn concurrent_writer(&self, path: &str, position: usize) -> Option<u64> {
+        let writers = self.outputs.0.get(path)?;
+        let earlier = *writers[..writers.partition_point(|writer| *writer < position)].last()?;
+        self.jobs[earlier].line.filter(|_| !self.upstream_of(position).has_line(earlier))
+    }
+
     pub fn has_files_in(&self, directory: &str) -> bool {
         self.outputs.inside(directory).chain(self.logs.inside(directory)).next().is_some()
             || self.existing.inside(directory).next().is_some()
