@@ -3,9 +3,8 @@
 use super::shell_commands::{self, Command, Variables, Word};
 use crate::spec_args::placeholders::SHELLS;
 
-/// Programs that run the command in their arguments.
-const WRAPPERS: [&str; 26] = [
-    "accelerate",
+/// Programs that run the command in their arguments. Behind any other program, only interpreters and scripts are found.
+const WRAPPERS: [&str; 24] = [
     "command",
     "conda",
     "env",
@@ -28,12 +27,11 @@ const WRAPPERS: [&str; 26] = [
     "taskset",
     "time",
     "timeout",
-    "torchrun",
     "uv",
     "xargs",
 ];
-/// Wrappers that also take a Python script as their command.
-const PYTHON_LAUNCHERS: [&str; 3] = ["accelerate", "torchrun", "uv"];
+/// An argument with one of these suffixes is a script, whichever program receives it.
+const SCRIPT_SUFFIXES: [&str; 7] = [".py", ".R", ".r", ".sh", ".jl", ".pl", ".rb"];
 /// Wrappers with few options, and those of their options that take a separate value that need not be a number.
 const VALUE_OPTIONS: [(&str, &[&str]); 5] = [
     ("env", &["-a", "--argv0", "-C", "--chdir", "-u", "--unset"]),
@@ -206,15 +204,27 @@ impl Search<'_> {
             && let Some(script) = arguments.iter().skip_while(|word| word.as_deref() != Some(*option)).nth(1)
         {
             self.add_all(std::slice::from_ref(script));
-        } else if name == "R"
-            && let [Some(command), Some(tool), rest @ ..] = arguments
-            && command == "CMD"
-            && tool == "BATCH"
-            && let Some(script) = rest.iter().find(|word| word.as_deref().is_none_or(|word| !word.starts_with('-')))
-        {
-            self.add_all(std::slice::from_ref(script));
-        } else if SCRIPT_READERS.contains(&name) {
-            self.add_all(stdin);
+        } else {
+            if SCRIPT_READERS.contains(&name) {
+                self.add_all(stdin);
+            }
+            self.launched_script(arguments, stdin);
+        }
+    }
+
+    /// Any program can be a launcher, as in `deepspeed train.py` or `docker run image python fit.py`. Later arguments
+    /// belong to the script.
+    fn launched_script(&mut self, arguments: &[Word], stdin: &[Word]) {
+        let follows_output_option = |position: usize| matches!(&arguments[..position], [.., Some(option)] if ["-o", "-O", "--output"].contains(&&**option));
+        for (position, word) in arguments.iter().enumerate() {
+            match word.as_deref() {
+                Some(word) if is_script(word) && !follows_output_option(position) => return self.add(word),
+                Some(word) if is_interpreter(word) => return self.command(&arguments[position..], stdin),
+                Some("-m" | "--module") if let Some(Some(module)) = arguments.get(position + 1) => {
+                    self.python_module(module);
+                }
+                _ => {}
+            }
         }
     }
 
@@ -226,32 +236,19 @@ impl Search<'_> {
         let mut follows_option = false;
         for (position, word) in arguments.iter().enumerate() {
             let word = word.as_deref().unwrap_or("0");
-            if wrapper == "accelerate" && matches!(word, "-m" | "--module") {
-                if let Some(Some(module)) = arguments.get(position + 1) {
-                    self.python_module(module);
-                }
-                return;
-            }
-
-            let name = name_of(word);
-            let is_interpreter =
-                PYTHON_LAUNCHERS.contains(&name) || INTERPRETERS.iter().any(|known| known.names.contains(&name));
-            let is_script = PYTHON_LAUNCHERS.contains(&wrapper)
-                && std::path::Path::new(word).extension().is_some_and(|suffix| suffix == "py");
             let is_number = word.starts_with(|char: char| char.is_ascii_digit() || char == '{')
                 && !word.contains('/')
-                && !is_script;
-            let is_program = word.starts_with("./") || is_interpreter || is_script;
+                && !is_script(word);
+            let is_program = word.starts_with("./") || is_interpreter(word) || is_script(word);
             let is_value = follows_option && (value_options.is_some() || !is_program);
 
-            if word.starts_with('-') || matches!(word, "run" | "launch") || is_assignment(word) || is_number || is_value
-            {
+            if word.starts_with('-') || word == "run" || is_assignment(word) || is_number || is_value {
                 let has_value = word.contains('=') || word.ends_with(|char: char| char.is_ascii_digit() || char == '}');
                 follows_option = match value_options {
                     Some(options) => options.contains(&word),
                     None => word.starts_with('-') && word != "--" && !has_value && !FLAGS.contains(&word),
                 };
-            } else if is_script {
+            } else if is_script(word) {
                 return self.add(word);
             } else {
                 return self.command(&arguments[position..], stdin);
@@ -358,6 +355,16 @@ fn name_of(program: &str) -> &str {
     if unversioned.is_empty() && name != "." { name } else { unversioned }
 }
 
+fn is_script(word: &str) -> bool {
+    SCRIPT_SUFFIXES.iter().any(|suffix| word.ends_with(suffix)) && !word.contains('=') && !word.contains("://")
+}
+
+/// Only a shell can run `source` and `.`, so as arguments they mean something else.
+fn is_interpreter(word: &str) -> bool {
+    let name = name_of(word);
+    !matches!(name, "source" | "") && INTERPRETERS.iter().any(|known| known.names.contains(&name))
+}
+
 fn is_assignment(word: &str) -> bool {
     word.split_once('=').is_some_and(|(name, _)| name.chars().all(|char| char.is_ascii_alphanumeric() || char == '_'))
 }
@@ -388,6 +395,11 @@ mod tests {
             ("accelerate launch -m a --out ./b; uv run -m cProfile c.py", "./a.py,./a/__main__.py,./c.py"),
             ("apptainer exec --nv -B /x:/y /i.sif python a.py; srun singularity -q exec $I bin/b", "./a.py,./bin/b"),
             ("flock -n ./lock bin/a; flock -w 5 /lock -c 'sh b'; flock 9; flock -w", "./bin/a,./b"),
+            (
+                "deepspeed --num_gpus 2 a.py b.py; docker run -v /x:/y image python -u b; perf stat sh c",
+                "./a.py,./b,./c",
+            ),
+            ("cp -r . data; curl -o a.sh http://host/a.sh; cp data/ source b", ""),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
             ("R CMD BATCH --no-save a.R log; R CMD BATCH $X log", "./a.R"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
