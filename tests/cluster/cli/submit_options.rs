@@ -51,6 +51,44 @@ fn submit_script_with_sbatch_options_fails_outside_shell_text() {
 }
 
 #[test]
+fn submit_command_that_would_succeed_without_its_work_fails() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, r"printf '#!/bin/bash\nfor s in a b; do\n  fit $s &\ndone\n' > loop.sh");
+    bash_ok(&cluster, "echo '[[ -e in ]] && fit; true' > test.sh && echo 'fit $SLURM_ARRAY_TASK_ID' > task.sh");
+
+    for (submit, hint) in [
+        ("raftq submit --shell 'fit a & fit b &'", "end with `wait`"),
+        ("raftq submit -- bash -c 'fit &'", "end with `wait`"),
+        ("raftq submit loop.sh", "end with `wait`"),
+        ("raftq submit --commands - <<< 'fit a &'", "end with `wait`"),
+        ("raftq submit test.sh", "start it with #!/bin/bash"),
+        ("raftq submit --array 1-2 task.sh", "read RAFTQ_INDEX instead"),
+    ] {
+        let output = bash(&cluster, submit);
+        assert_eq!(output.code, 2, "{submit}: {}", output.stderr);
+        assert!(output.stderr.contains(hint), "{submit}: {}", output.stderr);
+    }
+
+    assert_eq!(bash_ok(&cluster, "raftq submit -q idle -- bash test.sh"), "1\n");
+    bash_ok(&cluster, "raftq submit -q idle --array 1-2 --shell 'SLURM_ARRAY_TASK_ID=$RAFTQ_INDEX sh task.sh'");
+}
+
+#[test]
+fn edit_that_puts_the_start_after_the_deadline_is_rejected() {
+    let cluster = Cluster::of_one();
+    bash_ok(&cluster, "raftq submit -q idle --expire 1h -- true && raftq submit -q idle --delay 1m -- true");
+    bash_ok(&cluster, "raftq edit 2 --delay 2h");
+
+    for edit in ["1 --delay 2h", "1 --set delay_ms=7200000", "-q idle --expire 1h --delay 2h", "2 --expire 1h"] {
+        let output = bash(&cluster, &format!("raftq edit {edit}"));
+        assert_ne!(output.code, 0, "{edit}");
+        assert!(output.stderr.contains("would expire before it can start"), "{edit}: {}", output.stderr);
+    }
+
+    bash_ok(&cluster, "raftq edit 1 --delay 30m && raftq edit 1 --delay 2h --expire 3h");
+}
+
+#[test]
 fn mistake_signal_or_policy_for_another_command_changes_nothing() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq submit -q idle -- true");

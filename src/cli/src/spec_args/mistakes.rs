@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use raftq_api::spec::exec_args::format_command_line;
 use regex::Regex;
 
-use super::{JobArgs, placeholders::shell_text_position, row_requests::fixed};
+use super::{JobArgs, placeholders::shell_text_position, row_requests::fixed, shell_text::check_last_command};
 use crate::error::CliError;
 
 /// A quoted format of `date` with cron's escape. Outside quotes, the shell removes the backslash, and other programs
@@ -20,6 +20,9 @@ impl JobArgs {
             return Err(CliError::usage(
                 r"`date` would print the backslash of `\%`, which only cron removes; write `%`, or to keep the backslash, use --shell with '+\''%F'",
             ));
+        }
+        if let Some(text) = self.shell.as_ref().or_else(|| self.command.get(shell_text_position(&self.command)?)) {
+            check_last_command(text).map_err(CliError::usage)?;
         }
         if let Some(argument) = unexpanded_variable(&self.command) {
             return Err(CliError::usage(format!(

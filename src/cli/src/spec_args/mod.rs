@@ -34,6 +34,7 @@ use self::{
 pub use self::{
     job_args::{JobArgs, OnFailureArg},
     row_requests::RowRequest,
+    script::command_mentions,
     template::{INDEX_VARIABLE, SpecTemplate, expand_index},
 };
 use crate::error::CliError;

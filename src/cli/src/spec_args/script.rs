@@ -7,21 +7,31 @@ use std::{
     fs::File,
     io::Read,
     path::{Path, PathBuf},
+    sync::LazyLock,
     time::UNIX_EPOCH,
 };
 
-use raftq_api::{Field, JobRecord, JobStatus, OpRecord, endpoints::JobListQuery};
+use raftq_api::{Field, JobRecord, JobStatus, OpRecord, Spec, endpoints::JobListQuery};
+use regex::Regex;
 use serde_json::json;
 
-use super::placeholders::SHELLS;
+use super::{
+    placeholders::SHELLS,
+    shell_text::{check_last_command, outside_single_quotes},
+};
 use crate::context::CliContext;
 
-/// The number of bytes to search for `#SBATCH` lines.
-const HEAD_BYTES: u64 = 64 << 10;
+/// The number of bytes to read. A larger file is mostly data.
+const HEAD_BYTES: u64 = 1 << 20;
 /// Programs other than shells that take a script as an argument, without version suffixes.
 const INTERPRETERS: [&str; 6] = ["python", "perl", "ruby", "node", "julia", "Rscript"];
 /// The extensions of their scripts.
 const EXTENSIONS: [&str; 9] = ["py", "pl", "rb", "js", "mjs", "cjs", "ts", "jl", "R"];
+
+/// Tests, `source`, `&>`, process substitution, ranges and arrays.
+static BASH_SYNTAX: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?m)\[\[ |^\s*source |&>|[<>]\(|\{\w+\.\.\w+\}|^\s*\w+=\(").expect("the expression is valid")
+});
 
 #[derive(Clone, Debug)]
 pub struct Script {
@@ -30,22 +40,22 @@ pub struct Script {
     path: PathBuf,
     head: String,
     modified_at: u64,
-    is_run_by_shell: bool,
+    /// The name of the program that runs the script.
+    interpreter: String,
 }
 
 impl Script {
     /// Returns the script that `argv` runs in `directory`, either directly or through an interpreter.
     pub fn find(argv: &[String], directory: &str) -> Option<Self> {
         let (program, arguments) = argv.split_first()?;
-        let name = program.rsplit('/').next()?.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
+        let name = program_name(program);
         if name == "env" {
             return Self::find(arguments, directory);
         }
 
-        let is_run_by_shell = SHELLS.contains(&name);
-        if is_run_by_shell || INTERPRETERS.contains(&name) {
+        if SHELLS.contains(&name) || INTERPRETERS.contains(&name) {
             let operand = arguments.iter().find(|argument| !argument.starts_with('-'))?;
-            return Some(Self { is_run_by_shell, ..Self::read(operand, directory)? });
+            return Some(Self { interpreter: name.to_owned(), ..Self::read(operand, directory)? });
         }
         program.contains('/').then(|| Self::read(program, directory))?
     }
@@ -57,20 +67,15 @@ impl Script {
         File::open(&path).ok()?.take(HEAD_BYTES).read_to_end(&mut head).ok()?;
         let modified_at = u64::try_from(metadata.modified().ok()?.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()?;
         let head = (!head.contains(&0)).then(|| String::from_utf8_lossy(&head).into_owned())?;
-        Some(Self { argument: argument.to_owned(), path, is_run_by_shell: !head.starts_with("#!"), head, modified_at })
+        let interpreter = interpreter_of(&head).to_owned();
+        Some(Self { argument: argument.to_owned(), path, head, modified_at, interpreter })
     }
 
     /// Rejects a script that would not run as it is written.
     pub fn check(&self) -> Result<(), String> {
         let name = &self.argument;
-        if self.is_run_by_shell && self.head.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) {
-            return Err(format!("{name} has Windows line endings, which a shell misreads; convert it with dos2unix"));
-        }
-
-        if self.is_run_by_shell && self.is_in_other_language() {
-            return Err(format!(
-                "a shell would run {name}, because it has no #! line; add one, or put its interpreter before it"
-            ));
+        if SHELLS.contains(&self.interpreter.as_str()) {
+            self.check_shell_code()?;
         }
 
         let options = sbatch_options(&self.head);
@@ -82,6 +87,32 @@ impl Script {
              ##SBATCH or run the script through --shell",
             options.join(", ")
         ))
+    }
+
+    fn check_shell_code(&self) -> Result<(), String> {
+        let name = &self.argument;
+        if self.head.split_once('\n').is_some_and(|(first, _)| first.ends_with('\r')) {
+            return Err(format!("{name} has Windows line endings, which a shell misreads; convert it with dos2unix"));
+        }
+        if self.is_in_other_language() {
+            return Err(format!(
+                "a shell would run {name}, because it has no #! line; add one, or put its interpreter before it"
+            ));
+        }
+
+        // Debian's `sh` skips or misreads these commands, and can still exit with 0.
+        if self.interpreter == "sh"
+            && !self.head.starts_with("#!")
+            && let Some(syntax) = BASH_SYNTAX.find(&outside_single_quotes(&self.head))
+        {
+            return Err(format!(
+                "sh would run {name}, because it has no #! line, but `{}` needs bash; start it with #!/bin/bash",
+                syntax.as_str().trim()
+            ));
+        }
+
+        let is_whole = self.head.len() < HEAD_BYTES as usize;
+        if is_whole { check_last_command(&self.head).map_err(|cause| format!("{name}: {cause}")) } else { Ok(()) }
     }
 
     /// A script without `#!` can still start as shell code that passes the file to its interpreter with `exec`.
@@ -127,6 +158,18 @@ impl Script {
     }
 }
 
+/// Removes the directory and the version.
+fn program_name(program: &str) -> &str {
+    let name = program.rsplit_once('/').map_or(program, |(_, name)| name);
+    name.trim_end_matches(|char: char| char.is_ascii_digit() || char == '.')
+}
+
+/// Returns the name of the program that runs an executable script.
+fn interpreter_of(script: &str) -> &str {
+    let Some(line) = script.strip_prefix("#!").and_then(|rest| rest.lines().next()) else { return "sh" };
+    line.split_whitespace().map(program_name).find(|name| *name != "env" && !name.starts_with('-')).unwrap_or_default()
+}
+
 /// Returns the names of the options in `#SBATCH` lines, without duplicates. Like `sbatch`, stops at the first command,
 /// which may itself write a script for Slurm.
 fn sbatch_options(script: &str) -> Vec<&str> {
@@ -140,6 +183,14 @@ fn sbatch_options(script: &str) -> Vec<&str> {
         }
     }
     options
+}
+
+/// Returns whether a job's command contains a text, or names a local script that does.
+pub fn command_mentions(spec: &Spec, text: &str) -> bool {
+    let mut parts = spec.argv.iter().flatten().chain(&spec.shell);
+    let read = |word| Script::read(word, spec.cwd.as_deref().unwrap_or_default());
+    let mut scripts = parts.clone().flat_map(|part| part.split_whitespace()).filter_map(read);
+    parts.any(|part| part.contains(text)) || scripts.any(|script| script.head.contains(text))
 }
 
 #[cfg(test)]

@@ -4,6 +4,10 @@
 //! this module, which only has to know whether a placeholder is already in quotes. It rejects one in syntax for which
 //! it cannot tell, or in which a shell would evaluate the value.
 
+use std::sync::LazyLock;
+
+use regex::Regex;
+
 use super::placeholders::{self, SHELLS, Segment, variable_name};
 
 /// Ends each message that rejects braces.
@@ -63,6 +67,22 @@ pub fn outside_single_quotes(text: &str) -> String {
         *char == '\'' || !matches!(tracker.open.last(), Some(Enclosure::SingleQuotes | Enclosure::Comment))
     };
     commands.chars().filter(is_outside).collect()
+}
+
+/// Rejects text whose last command runs in the background. raftq would stop that command, and the job would succeed.
+pub fn check_last_command(text: &str) -> Result<(), &'static str> {
+    static ENDS_IN_BACKGROUND: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"[^&\\]&([\s;})]|done|fi|esac|<\s*[^\s;]+)*$").expect("the expression is valid"));
+
+    // A trap can wait for the command, and the text after a here-document is unknown.
+    let is_candidate = text.contains('&') && !text.contains("trap") && !text.contains("<<");
+    if is_candidate && ENDS_IN_BACKGROUND.is_match(&outside_single_quotes(text)) {
+        return Err(
+            "the last command starts in the background, and would be stopped when the shell exits; remove the \
+                    `&`, or end with `wait`",
+        );
+    }
+    Ok(())
 }
 
 fn evaluating_command(text: &str) -> Option<&'static str> {
@@ -171,6 +191,28 @@ mod tests {
             let script = reference_columns(text, &["v".to_owned()]).expect(text);
             let output = Command::new("sh").args(["-c", &script]).env("RAFTQ_PARAM_v", VALUE).output().unwrap();
             assert_eq!(String::from_utf8_lossy(&output.stdout), expected.replace('V', VALUE), "{script}");
+        }
+    }
+
+    #[test]
+    fn check_text_that_ends_in_the_background_fails() {
+        for text in
+            ["a & b &", "a >log 2>&1 & # b", "for x in 1 2; do\n  a $x &\ndone\n", "while read x; do a & done <in"]
+        {
+            assert!(check_last_command(text).is_err(), "{text}");
+        }
+        for text in [
+            "a & b & wait",
+            "server & client",
+            "a & find",
+            "a 2>&1",
+            r"echo \& '&'",
+            r#"echo "a &""#,
+            "a # b &",
+            "trap wait EXIT; a &",
+            "a & <<END b\nEND",
+        ] {
+            assert_eq!(check_last_command(text), Ok(()), "{text}");
         }
     }
 

@@ -4,10 +4,15 @@ use std::str::FromStr;
 
 use raftq_api::Spec;
 
-use crate::{error::CliError, spec_args::SpecTemplate};
+use crate::{
+    error::CliError,
+    spec_args::{INDEX_VARIABLE, SpecTemplate, command_mentions},
+};
 
 /// Bounds the memory for the indexes and for the IDs of the jobs.
 const INDEXES_MAX: u64 = 1_000_000;
+/// The index of an array job in Slurm, LSF, PBS and Grid Engine.
+const FOREIGN_INDEXES: [&str; 4] = ["SLURM_ARRAY_TASK_ID", "LSB_JOBINDEX", "PBS_ARRAY_INDEX", "SGE_TASK_ID"];
 
 /// Distinct indexes in ascending order.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +47,7 @@ impl FromStr for ArrayIndexes {
     }
 }
 
-/// Rejects `{index}`, with which all jobs would get the same text.
+/// Rejects `{index}` and the variables of other batch systems, with which all jobs would do the same work.
 pub fn template(spec: Spec) -> Result<SpecTemplate, CliError> {
     let paths = [&spec.shell, &spec.stdout_file, &spec.stderr_file].into_iter().flatten();
     let has_index = |text: &String| text.match_indices("{index}").any(|(at, _)| !text[..at].ends_with(['$', '\\']));
@@ -50,6 +55,14 @@ pub fn template(spec: Spec) -> Result<SpecTemplate, CliError> {
         return Err(CliError::usage(
             r"an array does not replace `{index}`; write $RAFTQ_INDEX in --shell, %a in --stdout and --stderr, or \{index} in --shell for literal braces",
         ));
+    }
+    if let Some(name) = FOREIGN_INDEXES.into_iter().find(|name| command_mentions(&spec, name))
+        && !command_mentions(&spec, INDEX_VARIABLE)
+    {
+        return Err(CliError::usage(format!(
+            "the command reads {name}, which an array does not set; read {INDEX_VARIABLE} instead, or use \
+             --shell '{name}=${INDEX_VARIABLE} ./job.sh'"
+        )));
     }
     Ok(SpecTemplate::grouped(spec, "array"))
 }

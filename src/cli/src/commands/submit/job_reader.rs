@@ -19,7 +19,7 @@ use super::{
 use crate::{
     error::CliError,
     parse::input::{InputFile, SPEC_BYTES_MAX},
-    spec_args::SpecTemplate,
+    spec_args::{SpecTemplate, shell_text::check_last_command},
 };
 
 /// A job, and the line on which it begins or its index in an array.
@@ -220,6 +220,7 @@ impl CommandLineReader {
                                    own shell; use --cwd or --env, or join it to a command with `&&`";
                     return Err(SyntaxError { line: first, message: message.to_owned() });
                 }
+                check_last_command(&command).map_err(|cause| SyntaxError { line: first, message: cause.to_owned() })?;
                 return Ok(Some((first, command)));
             }
         }

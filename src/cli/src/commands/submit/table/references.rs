@@ -1,15 +1,10 @@
 //! Rejects a command that would not receive the values that its author meant.
 
-use std::{fs, path::Path};
-
 use super::TableJobs;
 use crate::spec_args::{
-    INDEX_VARIABLE,
+    INDEX_VARIABLE, command_mentions,
     placeholders::{self, has_placeholder, variable_name},
 };
-
-/// A larger file is data or a compiled program.
-const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 impl TableJobs {
     pub(super) fn check_references(&self) -> Result<(), String> {
@@ -31,18 +26,9 @@ impl TableJobs {
     /// A keyed row keeps its index when it moves, so the variable could be neither a row number nor a stable name.
     pub fn check_index_is_unused(&self) -> Result<(), String> {
         let spec = &self.template.spec;
-        let directory = Path::new(spec.cwd.as_deref().unwrap_or_default());
-        let read_script = |word: &str| {
-            let path = directory.join(word);
-            fs::metadata(&path).ok().filter(|file| file.is_file() && file.len() <= SCRIPT_BYTES_MAX)?;
-            fs::read_to_string(path).ok()
-        };
-
-        let texts = || spec.argv.iter().flatten().chain(&spec.shell);
-        let mut scripts = texts().flat_map(|text| text.split_whitespace()).filter_map(read_script);
-        let is_used =
-            texts().any(|text| text.contains(INDEX_VARIABLE)) || scripts.any(|script| script.contains(INDEX_VARIABLE));
-        if is_used && spec.env.as_ref().is_none_or(|env| !env.contains_key(INDEX_VARIABLE)) {
+        if command_mentions(spec, INDEX_VARIABLE)
+            && spec.env.as_ref().is_none_or(|env| !env.contains_key(INDEX_VARIABLE))
+        {
             return Err(format!(
                 "cannot use --key: the command reads {INDEX_VARIABLE}, which a row with a key lacks; use a column \
                  instead, or set the variable with -e '{INDEX_VARIABLE}={{COLUMN}}'"
