@@ -93,6 +93,11 @@ impl ReferenceTime {
         text.trim().parse::<Timestamp>().is_ok() || self.parse_relative(&text.to_lowercase(), Direction::Past).is_some()
     }
 
+    /// Returns whether local time is UTC, now and in the future.
+    pub fn is_utc(&self) -> bool {
+        self.now.offset().is_zero() && self.now.time_zone().following(self.now.timestamp()).next().is_none()
+    }
+
     fn parse_day(&self, words: &[&str], toward: Direction) -> Option<Range<u64>> {
         let date = self.parse_date(words, toward)?;
         Some(self.to_unix_ms(date, Time::midnight())?..self.to_unix_ms(date.tomorrow().ok()?, Time::midnight())?)

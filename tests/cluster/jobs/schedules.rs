@@ -246,6 +246,24 @@ fn backfilled_and_manual_runs_take_turns_and_a_failure_ends_a_turn() {
 }
 
 #[test]
+fn create_schedule_outside_utc_needs_a_zone_for_an_hour_or_a_day() {
+    let cluster = Cluster::of_one();
+    let create = |zone: &str, flags: &str| {
+        bash(&cluster, &format!("TZ={zone} raftq schedule create n --replace --paused --cron {flags} -- true"))
+    };
+
+    for cron in ["'0 9 * * *'", "'*/5 * * * MON'", "@daily"] {
+        let output = create("Europe/London", cron);
+        assert_eq!(output.code, 2, "{cron}");
+        assert!(output.stderr.contains("`--time-zone Europe/London`"), "{}", output.stderr);
+    }
+    for flags in ["'*/5 * * * *'", "@hourly", "@daily --time-zone UTC"] {
+        assert_eq!(create("Europe/London", flags).code, 0, "{flags}");
+    }
+    assert_eq!(create("Etc/UTC", "@daily").code, 0);
+}
+
+#[test]
 fn backfill_reads_and_prints_dates_in_the_zone_of_the_schedule() {
     let cluster = Cluster::of_one();
     bash_ok(&cluster, "raftq schedule create n --cron '30 2 * * *' --time-zone Europe/Berlin --paused -- true");

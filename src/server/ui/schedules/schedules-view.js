@@ -81,7 +81,7 @@ function noSchedules(isFiltered) {
     "schedules",
     "No schedules yet",
     h("p", {}, "A schedule submits a job at regular times. Create one here, or in a terminal:"),
-    firstCommand("schedule create nightly --cron '30 2 * * *' -- ./extract"),
+    firstCommand("schedule create nightly --cron '30 2 * * *' --time-zone UTC -- ./extract"),
   );
 }
 

@@ -99,8 +99,8 @@ struct AddArgs {
     /// such as @hourly, @daily or @weekly
     #[arg(help_heading = "Schedule", long, value_name = "EXPRESSION")]
     cron: Option<String>,
-    /// Time zone for --cron, such as Europe/Berlin. Daylight saving changes never skip or repeat a fixed time [default:
-    /// UTC]
+    /// Time zone for --cron, such as Europe/Berlin. Daylight saving changes never skip or repeat a fixed time. Required
+    /// for an hour or a day if this machine does not use UTC [default: UTC]
     #[arg(help_heading = "Schedule", long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
     /// Run at this interval, such as 30s, 5m or 6h. The minimum is 1s
@@ -142,6 +142,7 @@ enum OverlapArg {
 
 impl AddArgs {
     fn into_request(self) -> Result<ScheduleRequest, CliError> {
+        self.check_time_zone()?;
         let mut spec = self.spec.into_spec()?;
         spec.on_conflict = self.on_conflict.map(Into::into);
 
@@ -163,6 +164,19 @@ impl AddArgs {
             spec: Some(Box::new(spec)),
             whole_run: matches!(self.overlap, OverlapArg::SkipRun),
         })
+    }
+
+    /// A crontab and every other flag mean local time, whereas the cluster's default is UTC.
+    fn check_time_zone(&self) -> Result<(), CliError> {
+        let Some(cron) = self.cron.as_deref().filter(|_| self.time_zone.is_none()) else { return Ok(()) };
+        let is_hourly = cron == "@hourly" || cron.split_whitespace().skip(1).eq(["*"; 4]);
+        if is_hourly || units::reference_time().is_utc() {
+            return Ok(());
+        }
+        Err(CliError::usage(format!(
+            "cannot tell whether --cron means local time or UTC; add `--time-zone {}` or `--time-zone UTC`",
+            units::time_zone()
+        )))
     }
 }
 
