@@ -1,5 +1,5 @@
 //! The `cancel` command. A waiting job is canceled immediately, and the holder of a running job is signaled to stop
-//! (docs/reference/jobs.md, API statuses).
+//! (docs/concepts.md, States).
 
 use raftq_types::{
     applied::{CommandResponse, Effect, JobBrief},

@@ -260,7 +260,7 @@ impl LossHistory {
     }
 }
 
-/// A job's status as users see it, computed from its ops (docs/reference/jobs.md, API statuses).
+/// A job's status as users see it, computed from its ops (docs/concepts.md, States).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Status {
     Queued,
