@@ -5,13 +5,10 @@
 //! lone call is not delayed.
 //! A sender is a separate task, so a caller that gives up does not affect the rest of its batch.
 
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use raftq_common::sync::Mutex;
 use raftq_types::error_code::ErrorCode;
 use tokio::{sync::oneshot, time::Instant};
 
@@ -109,7 +106,7 @@ pub(crate) async fn send<B: BatchRoute>(
         Ok(Err(_)) => Err(abandon(route, &stage, "the runtime that sent the batch has shut down")),
         Err(_) => {
             let ends_soon =
-                matches!(*lock(&stage), Stage::Sent { deadline: end, .. } if end <= deadline + DEADLINE_TOLERANCE);
+                matches!(*stage.lock(), Stage::Sent { deadline: end, .. } if end <= deadline + DEADLINE_TOLERANCE);
             if ends_soon && let Ok(result) = result.await {
                 return result;
             }
@@ -133,7 +130,7 @@ pub(crate) fn begin_object(name: &str, items: &[Bytes]) -> Vec<u8> {
 }
 
 fn enqueue<B: BatchRoute>(route: &B, entry: Entry<B::Attachment, B::Reply>) {
-    let mut queue = lock(&route.batcher().queue);
+    let mut queue = route.batcher().queue.lock();
     if entry.is_isolated {
         queue.entries.push_front(entry);
     } else {
@@ -147,7 +144,7 @@ fn enqueue<B: BatchRoute>(route: &B, entry: Entry<B::Attachment, B::Reply>) {
 }
 
 fn abandon(route: &impl BatchRoute, stage: &Mutex<Stage>, cause: &str) -> ClientError {
-    let previous = std::mem::replace(&mut *lock(stage), Stage::Withdrawn);
+    let previous = std::mem::replace(&mut *stage.lock(), Stage::Withdrawn);
     match previous {
         Stage::Sent { key, .. } => ClientError::OutcomeUnknown { key: key.to_string(), cause: cause.to_owned() },
         Stage::Queued | Stage::Withdrawn => {
@@ -181,11 +178,11 @@ impl<B: BatchRoute> Sender<B> {
     }
 
     fn queued_calls(&self) -> usize {
-        lock(&self.route.batcher().queue).entries.len()
+        self.route.batcher().queue.lock().entries.len()
     }
 
     fn next_batch(&mut self) -> Option<Vec<Entry<B::Attachment, B::Reply>>> {
-        let mut queue = lock(&self.route.batcher().queue);
+        let mut queue = self.route.batcher().queue.lock();
         if queue.entries.is_empty() {
             // Retiring under the same lock ensures that the next call starts a new sender.
             queue.senders -= 1;
@@ -241,7 +238,7 @@ impl<B: BatchRoute> Sender<B> {
 impl<B: BatchRoute> Drop for Sender<B> {
     fn drop(&mut self) {
         if self.is_counted {
-            lock(&self.route.batcher().queue).senders -= 1;
+            self.route.batcher().queue.lock().senders -= 1;
         }
     }
 }
@@ -249,17 +246,13 @@ impl<B: BatchRoute> Drop for Sender<B> {
 impl<A, R> Entry<A, R> {
     /// Returns `false` if the caller no longer wants the item to be sent.
     fn advance_to(&self, next: &Stage) -> bool {
-        let mut stage = lock(&self.stage);
+        let mut stage = self.stage.lock();
         let is_wanted = !matches!(*stage, Stage::Withdrawn) && !self.reply.is_closed();
         if is_wanted {
             *stage = next.clone();
         }
         is_wanted
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("nothing panics under this lock")
 }
 
 #[cfg(test)]

@@ -7,13 +7,10 @@
 //! Only a configured address can introduce a new cluster ID, as it does after a restore. The old nodes can come back
 //! at such an address, so a client that has left a cluster restricts every request, and never returns to that cluster.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard},
-};
+use std::collections::BTreeSet;
 
 use hyper::{HeaderMap, StatusCode, header::HeaderValue};
-use raftq_common::net::Authority;
+use raftq_common::{net::Authority, sync::Mutex};
 
 use super::transport::TransportError;
 
@@ -53,18 +50,18 @@ impl ClusterGuard {
 
     /// Treats every address as configured.
     pub fn trust_members(&self) {
-        self.lock().trusts_members = true;
+        self.state.lock().trusts_members = true;
     }
 
     /// Returns whether the address is configured, or has led to this client's cluster.
     pub fn is_confirmed(&self, node: &Authority) -> bool {
-        let state = self.lock();
+        let state = self.state.lock();
         self.is_configured(&state, node) || state.confirmed.contains(node)
     }
 
     /// Restricts a request that could reach the wrong cluster to this client's cluster, whose ID it then returns.
     pub fn restrict(&self, node: &Authority, request: &mut HeaderMap) -> Option<String> {
-        let state = self.lock();
+        let state = self.state.lock();
         let cluster =
             state.cluster.as_ref().filter(|_| !state.former.is_empty() || !self.is_configured(&state, node))?;
         request.insert("raftq-min-index", HeaderValue::try_from(format!("{cluster}.0")).ok()?);
@@ -81,7 +78,7 @@ impl ClusterGuard {
         response: &HeaderMap,
     ) -> Result<(), TransportError> {
         let Some(cluster) = cluster_of(response) else { return Ok(()) };
-        let mut state = self.lock();
+        let mut state = self.state.lock();
 
         // A node that a recovery has left behind still responds, but only with errors.
         let may_move = purpose == RequestPurpose::Call && self.is_configured(&state, node) && !status.is_server_error();
@@ -114,10 +111,6 @@ impl ClusterGuard {
 
     fn is_configured(&self, state: &GuardState, node: &Authority) -> bool {
         state.trusts_members || self.configured.contains(node)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, GuardState> {
-        self.state.lock().expect("no holder of this lock panics")
     }
 }
 

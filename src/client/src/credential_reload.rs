@@ -5,11 +5,10 @@ use std::{
     fs,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::Mutex,
     time::Duration,
 };
 
-use raftq_common::token::Secret;
+use raftq_common::{sync::Mutex, token::Secret};
 use tokio::time::Instant;
 
 use super::security::SecurityConfig;
@@ -56,7 +55,7 @@ impl CredentialFiles {
             return;
         }
 
-        let mut loaded = self.loaded.lock().expect("no holder of this lock panics");
+        let mut loaded = self.loaded.lock();
         if loaded.at.elapsed() < interval {
             return;
         }

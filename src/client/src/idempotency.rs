@@ -3,9 +3,10 @@
 //! The cluster remembers only the last 1,024 numbers of a name. If concurrent writes shared a name, fast writes could
 //! expire the key of a write that is still being retried. Each name therefore serves one write at a time.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
 use raftq_api::text_digest;
+use raftq_common::sync::Mutex;
 use raftq_types::limits::NAME_BYTES_MAX;
 
 /// Returns the header's value for an application's own key. The cluster would take `order/17` for a counter, and a
@@ -37,12 +38,8 @@ impl KeyPool {
     pub fn acquire(&self) -> PooledKey<'_> {
         // 96 random bits are enough to prevent collisions between clients.
         let sequence =
-            self.lock().pop().unwrap_or_else(|| KeySequence { name: rand::random::<u128>() >> 32, number: 0 });
+            self.idle.lock().pop().unwrap_or_else(|| KeySequence { name: rand::random::<u128>() >> 32, number: 0 });
         PooledKey { pool: self, sequence }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<KeySequence>> {
-        self.idle.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -54,7 +51,7 @@ impl PooledKey<'_> {
 
 impl Drop for PooledKey<'_> {
     fn drop(&mut self) {
-        self.pool.lock().push(KeySequence { number: self.sequence.number + 1, ..self.sequence });
+        self.pool.idle.lock().push(KeySequence { number: self.sequence.number + 1, ..self.sequence });
     }
 }
 

@@ -1,9 +1,9 @@
 //! Chooses the node to contact. The client stays with the last leader or responsive node until it fails, then tries the
 //! next.
 
-use std::{collections::BTreeSet, sync::Mutex, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use raftq_common::net::Authority;
+use raftq_common::{net::Authority, sync::Mutex};
 use tokio::time::Instant;
 
 use super::ClientError;
@@ -69,38 +69,38 @@ impl NodeSelector {
     }
 
     pub fn current(&self) -> Authority {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.known[inner.preferred].clone()
     }
 
     /// Returns a node other than `node`, rotating with `turn`.
     pub fn other_than(&self, node: &Authority, turn: usize) -> Option<Authority> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let others: Vec<&Authority> = inner.known.iter().filter(|known| *known != node).collect();
         others.get(turn % others.len().max(1)).map(|other| (*other).clone())
     }
 
     pub fn count(&self) -> usize {
-        self.lock().known.len()
+        self.inner.lock().known.len()
     }
 
     pub fn configured_list(&self) -> String {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let addresses: Vec<String> = inner.known[..inner.configured_count].iter().map(ToString::to_string).collect();
         addresses.join(", ")
     }
 
     pub fn configured(&self) -> Vec<Authority> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         inner.known[..inner.configured_count].to_vec()
     }
 
     pub fn ever_reached(&self) -> bool {
-        !self.lock().reached.is_empty()
+        !self.inner.lock().reached.is_empty()
     }
 
     pub fn mark_reached(&self, node: &Authority) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if !inner.reached.contains(node) {
             inner.reached.insert(node.clone());
         }
@@ -109,35 +109,35 @@ impl NodeSelector {
     /// Records that `node` served or rejected a request.
     pub fn mark_served(&self, node: &Authority) {
         self.mark_reached(node);
-        self.lock().unserved_since = None;
+        self.inner.lock().unserved_since = None;
     }
 
     pub fn unserved_since(&self) -> Option<Instant> {
-        self.lock().unserved_since
+        self.inner.lock().unserved_since
     }
 
     pub fn explain_outage(&self, cause: String) {
-        self.lock().outage_cause = cause;
+        self.inner.lock().outage_cause = cause;
     }
 
     pub fn outage_cause(&self) -> String {
-        self.lock().outage_cause.clone()
+        self.inner.lock().outage_cause.clone()
     }
 
     /// Records that the leader from a redirect was unreachable.
     pub fn mark_unreachable(&self, leader: &Authority) {
-        self.lock().out_of_reach = Some((leader.clone(), Instant::now()));
+        self.inner.lock().out_of_reach = Some((leader.clone(), Instant::now()));
     }
 
     /// Returns whether this leader was recently unreachable.
     pub fn is_unreachable(&self, leader: &Authority) -> bool {
-        let known = self.lock().out_of_reach.clone();
+        let known = self.inner.lock().out_of_reach.clone();
         known.is_some_and(|(known, tried)| known == *leader && tried.elapsed() < UNREACHABLE_COOLDOWN)
     }
 
     /// Makes `leader` the preferred node.
     pub fn prefer(&self, leader: Authority) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if let Some(position) = inner.known.iter().position(|known| *known == leader) {
             inner.preferred = position;
         } else if inner.known.len() < KNOWN_MAX {
@@ -152,7 +152,7 @@ impl NodeSelector {
         if has_responded {
             self.mark_reached(node);
         }
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.unserved_since.get_or_insert_with(Instant::now);
         if inner.known[inner.preferred] == *node {
             inner.preferred = (inner.preferred + 1) % inner.known.len();
@@ -161,27 +161,27 @@ impl NodeSelector {
 
     /// All known nodes, the preferred one first.
     pub fn known(&self) -> Vec<Authority> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let (before, from) = inner.known.split_at(inner.preferred);
         from.iter().chain(before).cloned().collect()
     }
 
     pub fn pin(&self) {
-        self.lock().is_pinned = true;
+        self.inner.lock().is_pinned = true;
     }
 
     pub fn is_pinned(&self) -> bool {
-        self.lock().is_pinned
+        self.inner.lock().is_pinned
     }
 
     /// Returns whether the cluster lists its members in its responses.
     pub fn has_member_list(&self) -> bool {
-        self.lock().member_list.is_some()
+        self.inner.lock().member_list.is_some()
     }
 
     /// Sets the members from a response header, unless it is malformed. Returns whether the list is new.
     pub fn set_member_list(&self, list: &str) -> bool {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         if inner.is_pinned || inner.member_list.as_deref() == Some(list) {
             return false;
         }
@@ -193,11 +193,7 @@ impl NodeSelector {
 
     /// Sets the members of the cluster. Learned nodes that are no longer members are forgotten.
     pub fn set_members(&self, members: Vec<Authority>) {
-        self.lock().set_members(members);
-    }
-
-    fn lock(&self) -> std::sync::MutexGuard<'_, Inner> {
-        self.inner.lock().expect("no holder of this lock panics")
+        self.inner.lock().set_members(members);
     }
 }
 

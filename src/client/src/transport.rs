@@ -1,11 +1,6 @@
 //! Sends one request to one node, over pooled connections. This module knows HTTP, but neither leaders nor keys.
 
-use std::{
-    io,
-    net::SocketAddr,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, LengthLimitError, Limited, combinators::UnsyncBoxBody};
@@ -16,6 +11,7 @@ use hyper_util::{
 };
 use raftq_common::{
     net::{self, Authority},
+    sync::Mutex,
     tls::Connector,
 };
 use serde::de::DeserializeOwned;
@@ -100,7 +96,7 @@ impl Transport {
         {
             net::demote_address(node, *address);
             // A pool cannot close only the connections to one address. Requests in flight are not affected.
-            *connections.pool() = new_pool(connections.connector.clone());
+            *connections.pool.lock() = new_pool(connections.connector.clone());
         }
     }
 
@@ -117,17 +113,11 @@ impl Transport {
         let Self::Http(connections) = self else {
             return Err(TransportError::NotSent("a TestCluster sends no requests; use a TestNode".into()));
         };
-        let response = connections.pool().request(request);
+        let response = connections.pool.lock().request(request);
         response.await.map_err(|error| {
             let cause = root_cause(&error);
             if error.is_connect() { TransportError::NotSent(cause) } else { TransportError::Lost(cause) }
         })
-    }
-}
-
-impl Connections {
-    fn pool(&self) -> MutexGuard<'_, Pool<Connector, Body>> {
-        self.pool.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -11,6 +11,7 @@ pub mod net;
 #[cfg(feature = "unix")]
 pub mod os;
 pub mod small_file;
+pub mod sync;
 #[cfg(feature = "node")]
 pub mod task;
 pub mod tls;

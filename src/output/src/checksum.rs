@@ -10,10 +10,11 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
 use bytes::Bytes;
+use raftq_common::sync::Mutex;
 
 use super::layout::{Segment, SegmentSeal};
 
@@ -67,7 +68,7 @@ impl SegmentVerifier {
     }
 
     pub fn invalidate(&self, segment: &Segment) {
-        self.cache().remove(&segment.path);
+        self.cache.lock().remove(&segment.path);
     }
 
     fn chunks(&self, segment: &Segment, seal: SegmentSeal) -> io::Result<Option<Arc<[u32]>>> {
@@ -84,14 +85,14 @@ impl SegmentVerifier {
     }
 
     fn cached(&self, segment: &Segment) -> Option<Verification> {
-        self.cache().get(&segment.path).filter(|cached| cached.changed == segment.changed).cloned()
+        self.cache.lock().get(&segment.path).filter(|cached| cached.changed == segment.changed).cloned()
     }
 
     fn cache_result(&self, segment: &Segment, chunks: Option<Arc<[u32]>>) {
         if chunks.is_none() {
             tracing::warn!(file = %segment.path.display(), "output file is corrupt and is treated as missing");
         }
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         if cache.len() >= CACHED_SEGMENTS_MAX {
             // Corrupt segments stay known until they are repaired, unless there are too many.
             cache.retain(|_, cached| cached.chunks.is_none());
@@ -100,10 +101,6 @@ impl SegmentVerifier {
             }
         }
         cache.insert(segment.path.clone(), Verification { changed: segment.changed, chunks });
-    }
-
-    fn cache(&self) -> MutexGuard<'_, HashMap<PathBuf, Verification>> {
-        self.cache.lock().expect("no holder of this lock panics")
     }
 }
 

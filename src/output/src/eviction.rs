@@ -17,7 +17,6 @@ use super::{
     AttemptId, OutputStore, ReplicaCapacity,
     index::{AgeKey, DiskUsage},
     layout::BLOCK_BYTES,
-    store::lock,
 };
 
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
@@ -93,7 +92,7 @@ impl OutputStore {
 
     /// Returns what was evicted since the last call.
     pub fn take_evicted(&self) -> EvictionStats {
-        std::mem::take(&mut *lock(&self.evicted))
+        std::mem::take(&mut *self.evicted.lock())
     }
 
     /// Evicts output until a write of `bytes` fits, or fails with [`io::ErrorKind::StorageFull`]. The caller holds the
@@ -168,7 +167,7 @@ impl OutputStore {
             cursor.errors.push(error);
             return 0;
         }
-        let mut evicted = lock(&self.evicted);
+        let mut evicted = self.evicted.lock();
         evicted.runs += 1;
         evicted.bytes = evicted.bytes.saturating_add(usage.length);
         usage.disk_bytes

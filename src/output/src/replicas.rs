@@ -16,7 +16,6 @@ use super::{
     AttemptId, DiskUsage, DueAttempt, IoClass, OutputStore, Stream,
     layout::{self, Segment},
     reader::ranges,
-    store::lock,
     writer::SEGMENTS_MAX,
 };
 
@@ -140,13 +139,13 @@ impl OutputStore {
     /// member regularly gets the normal timeouts again.
     pub fn record_failed_target(&self, member: u64) {
         if !self.has_target_failed(member) {
-            lock(&self.failed_targets).insert(member, Instant::now());
+            self.failed_targets.lock().insert(member, Instant::now());
         }
     }
 
     /// Whether a member has failed recently.
     pub fn has_target_failed(&self, member: u64) -> bool {
-        lock(&self.failed_targets).get(&member).is_some_and(|at| at.elapsed() < FAILURE_LIFETIME)
+        self.failed_targets.lock().get(&member).is_some_and(|at| at.elapsed() < FAILURE_LIFETIME)
     }
 
     /// Schedules a check of every attempt.

@@ -6,12 +6,13 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::{Duration, Instant},
 };
 
+use raftq_common::sync::Mutex;
 use raftq_types::ids::JobId;
 
 use super::{
@@ -160,7 +161,7 @@ impl OutputStore {
         let Err(error) = written else {
             state.failure = None;
             self.index().touch(attempt);
-            *lock(&self.problem) = None;
+            *self.problem.lock() = None;
             return Ok(());
         };
 
@@ -207,7 +208,7 @@ impl OutputStore {
     pub fn schedule_job_cleanup(&self, job: JobId) {
         let has_files = !self.index().usage_of(job).is_empty();
         if has_files {
-            lock(&self.deleted).insert(job);
+            self.deleted.lock().insert(job);
         }
     }
 
@@ -215,7 +216,7 @@ impl OutputStore {
     pub fn clean_up_deleted_jobs(&self) -> io::Result<()> {
         let mut removed = Ok(());
         for _ in 0..CLEANUP_JOBS_MAX {
-            let Some(job) = lock(&self.deleted).pop_first() else { break };
+            let Some(job) = self.deleted.lock().pop_first() else { break };
             removed = removed.and(self.remove_job(job));
             // The write lock is not fair, so give a waiting write the chance to take it.
             std::thread::yield_now();
@@ -225,12 +226,12 @@ impl OutputStore {
 
     /// Whether [`Self::clean_up_deleted_jobs`] has more to do.
     pub fn has_deleted_jobs(&self) -> bool {
-        !lock(&self.deleted).is_empty()
+        !self.deleted.lock().is_empty()
     }
 
     /// Why output could not be stored recently.
     pub fn recent_problem(&self) -> Option<String> {
-        lock(&self.problem).as_ref().filter(|(_, at)| at.elapsed() < PROBLEM_AGE_MAX).map(|(error, _)| error.clone())
+        self.problem.lock().as_ref().filter(|(_, at)| at.elapsed() < PROBLEM_AGE_MAX).map(|(error, _)| error.clone())
     }
 
     /// Counts bytes that are permanently lost.
@@ -275,7 +276,7 @@ impl OutputStore {
     }
 
     pub(super) fn report_problem(&self, error: String) {
-        *lock(&self.problem) = Some((error, Instant::now()));
+        *self.problem.lock() = Some((error, Instant::now()));
     }
 
     pub(super) fn remove_job(&self, job: JobId) -> io::Result<()> {
@@ -321,11 +322,11 @@ impl OutputStore {
     }
 
     pub(super) fn write_lock(&self) -> MutexGuard<'_, HashMap<AttemptId, AttemptWriter>> {
-        lock(&self.writers)
+        self.writers.lock()
     }
 
     pub(super) fn index(&self) -> MutexGuard<'_, OutputIndex> {
-        lock(&self.index)
+        self.index.lock()
     }
 
     fn write(
@@ -372,8 +373,4 @@ impl OutputStore {
             None => error.to_string(),
         }
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no holder of this lock panics")
 }

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -12,7 +12,7 @@ use std::{
 
 use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
-use raftq_common::os::disk::usable_disk_space;
+use raftq_common::{os::disk::usable_disk_space, sync::Mutex};
 use raftq_types::{applied::CommandResponse, command::CommandRequest, feature_level::FeatureLevel, refusal::Refusal};
 use tokio::{
     runtime::Handle,
@@ -104,7 +104,7 @@ pub struct NodeCore {
     pub outdated_members: watch::Sender<BTreeSet<u64>>,
     /// The latest comparison of the members' wall clocks.
     pub wall_clock: watch::Sender<ClockConsensus>,
-    pub peer_identities: PeerIdentities,
+    pub peer_identities: Mutex<PeerIdentities>,
     pub admin_tickets: AdminTickets,
     pub reachability: Reachability,
     /// The most recently requested slice of this node's rows.
@@ -164,7 +164,7 @@ pub struct CompactionSignals {
 
 impl NodeCore {
     pub fn identity(&self) -> DiskIdentity {
-        self.identity.lock().expect("no holder of this lock panics").clone()
+        self.identity.lock().clone()
     }
 
     pub fn metrics(&self) -> RaftMetrics<TypeConfig> {
@@ -207,7 +207,7 @@ impl NodeCore {
 
     /// Records that this node accepted a message from a leader.
     pub(crate) fn record_leader_contact(&self, from: IpAddr) {
-        *self.leader_address.lock().expect("no holder of this lock panics") = Some(from);
+        *self.leader_address.lock() = Some(from);
         self.leader_contact_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
     }
 
@@ -446,7 +446,7 @@ impl NodeCore {
         &self,
         change: impl FnOnce(&mut DiskIdentity) -> Result<(), PeerRejection>,
     ) -> Result<(), PeerRejection> {
-        let mut identity = self.identity.lock().expect("no holder of this lock panics");
+        let mut identity = self.identity.lock();
         let mut changed = identity.clone();
         change(&mut changed)?;
         if changed == *identity {

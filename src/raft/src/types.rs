@@ -1,12 +1,10 @@
 //! openraft's type parameters (entries, responses and members) and the types derived from them.
 
-use std::{
-    fmt,
-    sync::{Arc, Mutex},
-};
+use std::{fmt, sync::Arc};
 
 use bytes::Bytes;
 use openraft::{RaftTypeConfig, raft::responder::Responder};
+use raftq_common::sync::Mutex;
 use raftq_types::{
     applied::CommandResponse,
     codec::{self, CodecError, Format},
@@ -143,7 +141,7 @@ impl Payload {
     /// # Errors
     /// Fails if the bytes were written by a newer version or are not a valid entry.
     pub fn take_body(&self) -> Result<EntryBody, CodecError> {
-        let decoded = self.0.decoded.lock().expect("no holder of this lock panics").take();
+        let decoded = self.0.decoded.lock().take();
         decoded.map_or_else(|| codec::decode(Format::ENTRY, &self.0.bytes), Ok)
     }
 

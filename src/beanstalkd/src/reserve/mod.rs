@@ -17,11 +17,11 @@ mod wait_queue;
 mod waiter;
 
 use std::sync::{
-    Arc, Mutex,
+    Arc,
     atomic::{AtomicU64, Ordering},
 };
 
-use raftq_common::os::abort_on_panic::abort_on_panic;
+use raftq_common::{os::abort_on_panic::abort_on_panic, sync::Mutex};
 use tokio::sync::{mpsc, oneshot};
 
 use self::{

@@ -5,13 +5,10 @@
 //! lease, so the job would be unavailable until the lease expires. A stray job is recognizable because it was never
 //! started and no session holds it.
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use raftq_api::{JobId, JobStatus, LeaseId};
-use raftq_common::os::abort_on_panic::abort_on_panic;
+use raftq_common::{os::abort_on_panic::abort_on_panic, sync::Mutex};
 use tokio::{
     sync::Notify,
     task::AbortHandle,
@@ -54,7 +51,7 @@ impl OrphanReaper {
 async fn watch(cluster: Arc<Backend>, reservations: Arc<Mutex<Reservations>>, poll_canceled: Arc<Notify>) {
     // A session may have a job whose start has not reached the cluster yet.
     let is_held = |job, lease| {
-        let reservations = reservations.lock().expect("no holder of this lock panics");
+        let reservations = reservations.lock();
         reservations.find(job).is_some_and(|reservation| reservation.lease == lease)
     };
 

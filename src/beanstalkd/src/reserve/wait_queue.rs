@@ -2,11 +2,12 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 
 use raftq_api::{ClaimRequest, ClaimedJob};
+use raftq_common::sync::Mutex;
 use tokio::{
     sync::mpsc,
     task::{AbortHandle, JoinSet, yield_now},

@@ -2,7 +2,7 @@
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -10,7 +10,7 @@ use std::{
 
 use raftq_api::{JobStatus, WorkerRef};
 use raftq_client::Client;
-use raftq_common::os::abort_on_panic::abort_on_panic;
+use raftq_common::{os::abort_on_panic::abort_on_panic, sync::Mutex};
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
@@ -111,11 +111,11 @@ impl BridgeState {
     }
 
     pub fn reservations(&self) -> MutexGuard<'_, Reservations> {
-        self.reservations.lock().expect("no holder of this lock panics")
+        self.reservations.lock()
     }
 
     pub fn tubes(&self) -> MutexGuard<'_, Tubes> {
-        self.tubes.lock().expect("no holder of this lock panics")
+        self.tubes.lock()
     }
 
     /// Releases the jobs that clients held when an earlier process was killed.
@@ -146,7 +146,7 @@ impl BridgeState {
 
         let (in_progress, ended) = watch::channel(());
         if !abandoned.is_empty() {
-            *self.last_release.lock().expect("no holder of this lock panics") = ended;
+            *self.last_release.lock() = ended;
         }
 
         async move {
@@ -158,7 +158,7 @@ impl BridgeState {
 
     /// Waits until the jobs of closed connections are ready, because beanstalkd releases them before its next command.
     pub async fn wait_for_releases(&self) {
-        let mut ended = self.last_release.lock().expect("no holder of this lock panics").clone();
+        let mut ended = self.last_release.lock().clone();
         _ = ended.changed().await;
     }
 

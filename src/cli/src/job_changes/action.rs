@@ -7,7 +7,6 @@
 use std::{
     collections::{BTreeSet, HashMap},
     pin::pin,
-    sync::Mutex,
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
@@ -15,6 +14,7 @@ use raftq_api::{
     BulkAnswer, BulkRefusal, BulkRequest, BulkResult, ErrorBody, JobId, JobRecord, JobStatus, NamedAnswer,
     endpoints::{ChangeJobs, SkippedJobs},
 };
+use raftq_common::sync::Mutex;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -83,11 +83,11 @@ impl JobAction {
     }
 
     pub fn dependents(&self) -> BTreeSet<u64> {
-        self.dependents.lock().expect("no holder of this lock panics").clone()
+        self.dependents.lock().clone()
     }
 
     fn record_dependents(&self, ids: &[JobId]) {
-        self.dependents.lock().expect("no holder of this lock panics").extend(ids.iter().map(|id| id.0));
+        self.dependents.lock().extend(ids.iter().map(|id| id.0));
     }
 }
 

@@ -7,7 +7,7 @@
 use std::{
     collections::{BTreeSet, HashMap, VecDeque},
     mem,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
@@ -15,6 +15,7 @@ use raftq_api::{
     ErrorBody, Field, JobId, JobRecord, JobStatus,
     endpoints::{JobListQuery, JobListResponse, ListJobs, StuckJob},
 };
+use raftq_common::sync::Mutex;
 use raftq_types::error_code::ErrorCode;
 use tokio::{
     sync::{Notify, oneshot},
@@ -69,7 +70,7 @@ pub(super) async fn wait_for_end(client: &Client, job: JobId) -> Result<Arc<JobR
     loop {
         let (reply, result) = oneshot::channel();
         {
-            let mut queue = client.shared.waiter.lock();
+            let mut queue = client.shared.waiter.queue.lock();
             queue.waits.push_back(Wait { job, reply });
             queue.has_arrivals = true;
         }
@@ -88,7 +89,7 @@ pub(crate) fn is_outage(error: &ClientError) -> bool {
 
 fn request_poller(client: &Client) {
     let waiter = &client.shared.waiter;
-    let mut queue = waiter.lock();
+    let mut queue = waiter.queue.lock();
     if queue.pollers == POLLERS_MAX {
         return waiter.backlog.notify_one();
     }
@@ -98,14 +99,10 @@ fn request_poller(client: &Client) {
 }
 
 impl Waiter {
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().expect("no holder of this lock panics")
-    }
-
     async fn wait_for_backlog(&self) {
         loop {
             self.backlog.notified().await;
-            if !self.lock().waits.is_empty() {
+            if !self.queue.lock().waits.is_empty() {
                 return;
             }
         }
@@ -147,7 +144,7 @@ impl Poller {
 
     /// Returns the waits for the next poll, and its length.
     fn exchange_waits(&mut self, remaining: Vec<Wait>) -> Option<(Vec<Wait>, Duration)> {
-        let mut queue = self.client.shared.waiter.lock();
+        let mut queue = self.client.shared.waiter.queue.lock();
         queue.waits.extend(remaining);
         let waits = queue.take_waits();
         if waits.is_empty() {
@@ -197,7 +194,7 @@ impl Poller {
 impl Drop for Poller {
     fn drop(&mut self) {
         if self.is_counted {
-            let mut queue = self.client.shared.waiter.lock();
+            let mut queue = self.client.shared.waiter.queue.lock();
             queue.pollers -= 1;
             // The callers queue their waits again, and start a poller on their own runtime.
             queue.waits.clear();
@@ -276,7 +273,7 @@ mod tests {
         let ended = timeout(LONG_POLL, waits.next()).await.unwrap().unwrap().unwrap();
 
         assert_eq!(ended.id.0, count as u64);
-        assert_eq!(client.shared.waiter.lock().pollers, POLLERS_MAX);
+        assert_eq!(client.shared.waiter.queue.lock().pollers, POLLERS_MAX);
     }
 
     #[tokio::test]

@@ -1,14 +1,10 @@
 //! The jobs of a [`TestCluster`](super::TestCluster). Whatever depends on a rule of the cluster is rejected instead of
 //! simulated, so that no test passes with a result that a node would not return.
 
-use std::{
-    collections::BTreeMap,
-    fmt::Display,
-    sync::{Mutex, MutexGuard},
-    time::SystemTime,
-};
+use std::{collections::BTreeMap, fmt::Display, time::SystemTime};
 
 use raftq_api::{ErrorBody, JobId, LeaseItem, Spec, SubmitRequest, WallMs, json};
+use raftq_common::sync::Mutex;
 use raftq_types::{fail_reason, limits::JOB_BYTES_MAX};
 use serde_json::value::RawValue;
 
@@ -62,7 +58,7 @@ impl InlineQueue {
     /// Returns the error for an unsupported feature, and voids the outcome of the running job.
     pub fn reject(&self, feature: impl Display) -> ClientError {
         let error = unsupported(feature);
-        for job in self.lock().iter_mut().filter(|job| matches!(job.stage, Stage::Running)) {
+        for job in self.jobs.lock().iter_mut().filter(|job| matches!(job.stage, Stage::Running)) {
             job.stage = Stage::Rejected(error.clone());
         }
         error
@@ -87,7 +83,7 @@ impl InlineQueue {
         }
 
         let submitted_at = WallMs(millis(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()));
-        let mut jobs = self.lock();
+        let mut jobs = self.jobs.lock();
         let mut record = |spec| {
             let id = JobId(jobs.len() as u64 + 1);
             jobs.push(InlineJob { id, spec, submitted_at, stage: Stage::Queued });
@@ -98,7 +94,7 @@ impl InlineQueue {
 
     /// Returns the outcome of a job that has ended.
     pub fn outcome(&self, id: JobId) -> Result<Outcome, ClientError> {
-        let stage = self.lock().iter().find(|job| job.id == id).map(|job| job.stage.clone());
+        let stage = self.jobs.lock().iter().find(|job| job.id == id).map(|job| job.stage.clone());
         match stage {
             Some(Stage::Ended(outcome)) => Ok(outcome),
             Some(Stage::Rejected(error)) => Err(error),
@@ -107,11 +103,11 @@ impl InlineQueue {
     }
 
     pub(super) fn jobs(&self) -> Vec<InlineJob> {
-        self.lock().clone()
+        self.jobs.lock().clone()
     }
 
     pub(super) fn start_next(&self, is_served: impl Fn(&InlineJob) -> bool) -> Option<InlineJob> {
-        let mut jobs = self.lock();
+        let mut jobs = self.jobs.lock();
         let job = jobs.iter_mut().find(|job| matches!(job.stage, Stage::Queued) && is_served(job))?;
         job.stage = Stage::Running;
         Some(job.clone())
@@ -119,7 +115,7 @@ impl InlineQueue {
 
     /// Ends a job with the lease call that a worker would send.
     pub(super) fn finish(&self, id: JobId, call: LeaseItem) -> Result<(), ClientError> {
-        let mut jobs = self.lock();
+        let mut jobs = self.jobs.lock();
         let job = &mut jobs[id.0 as usize - 1];
         if matches!(job.stage, Stage::Running) {
             job.stage = job.outcome_of(call).map_or_else(Stage::Rejected, Stage::Ended);
@@ -128,10 +124,6 @@ impl InlineQueue {
             Stage::Rejected(error) => Err(ClientError::Usage(format!("cannot run job {id}: {error}"))),
             _ => Ok(()),
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<InlineJob>> {
-        self.jobs.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     ffi::CStr,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, MutexGuard},
     time::Duration,
 };
 
@@ -11,6 +11,7 @@ use raftq_api::{
     ClaimRequest, WorkerRef, WorkerRequest,
     endpoints::{EnterWorker, RemoveWorker},
 };
+use raftq_common::sync::Mutex;
 use raftq_types::error_code::ErrorCode;
 use serde_json::{Map, json};
 use tokio::{
@@ -137,7 +138,7 @@ impl Session {
     }
 
     pub fn histories(&self) -> MutexGuard<'_, HistoryCache> {
-        self.histories.lock().expect("no holder of this lock panics")
+        self.histories.lock()
     }
 
     async fn work(self: &Arc<Self>) -> Result<(), ClientError> {

@@ -2,11 +2,12 @@
 
 use std::{
     fmt, mem,
-    sync::{Arc, Mutex, MutexGuard, OnceLock},
+    sync::{Arc, MutexGuard, OnceLock},
     time::{Duration, SystemTime},
 };
 
 use raftq_api::{JobId, LeaseId};
+use raftq_common::sync::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value, value::RawValue};
 use tokio::sync::Notify;
@@ -240,7 +241,7 @@ impl Task {
     }
 
     pub(super) fn updates(&self) -> MutexGuard<'_, Updates> {
-        self.state.updates.lock().expect("no holder of this lock panics")
+        self.state.updates.lock()
     }
 
     pub(super) async fn wait_for_updates(&self) {
@@ -262,7 +263,7 @@ impl Task {
     }
 
     fn held_updates(&self) -> MutexGuard<'_, Updates> {
-        self.state.held_updates.lock().expect("no holder of this lock panics")
+        self.state.held_updates.lock()
     }
 
     fn publish(&self, edit: impl FnOnce(&mut Updates)) {

@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     io,
     net::{SocketAddr, ToSocketAddrs},
-    sync::{Arc, LazyLock, Mutex, MutexGuard},
+    sync::{Arc, LazyLock},
     thread,
     time::Duration,
 };
@@ -19,6 +19,7 @@ use tokio::{
 };
 
 use super::Authority;
+use crate::sync::Mutex;
 
 /// How long to wait for a lookup if earlier addresses are cached.
 const CACHED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
@@ -47,7 +48,7 @@ pub fn resolve_in_background(node: &Authority) {
 
 /// Returns how many addresses the node's name had at the last lookup, and at least 1.
 pub fn address_count(node: &Authority) -> usize {
-    RESOLVER.lock().get(node.as_str()).and_then(|entry| entry.last.as_ref()).map_or(1, Vec::len).max(1)
+    RESOLVER.known.lock().get(node.as_str()).and_then(|entry| entry.last.as_ref()).map_or(1, Vec::len).max(1)
 }
 
 /// Makes `address` the last choice for future connections to the node.
@@ -101,14 +102,14 @@ impl Resolver {
         };
 
         // `None` sorts first, so the addresses that have never failed keep their order at the front.
-        if let Some(entry) = self.lock().get(name) {
+        if let Some(entry) = self.known.lock().get(name) {
             found.sort_by_key(|address| entry.demoted.iter().position(|demoted| demoted == address));
         }
         Ok(found)
     }
 
     fn demote(&self, name: &str, address: SocketAddr) {
-        if let Some(CacheEntry { last: Some(current), demoted, .. }) = self.lock().get_mut(name) {
+        if let Some(CacheEntry { last: Some(current), demoted, .. }) = self.known.lock().get_mut(name) {
             demoted.retain(|other| *other != address && current.contains(other));
             demoted.push(address);
         }
@@ -116,7 +117,7 @@ impl Resolver {
 
     /// Returns the last known addresses and the current lookup. Starts a lookup if none is in progress.
     fn start_lookup(self: &Arc<Self>, name: &str) -> io::Result<(Option<Vec<SocketAddr>>, PendingLookup)> {
-        let mut known = self.lock();
+        let mut known = self.known.lock();
         let known = known.entry(name.to_owned()).or_default();
         // A lookup that has panicked never completes, so it must be replaced.
         if let Some(pending) = known.pending.as_ref().filter(|pending| pending.answer.has_changed().is_ok()) {
@@ -139,16 +140,12 @@ impl Resolver {
     }
 
     fn finish_lookup(&self, name: &str, answer: &LookupResult) {
-        if let Some(known) = self.lock().get_mut(name) {
+        if let Some(known) = self.known.lock().get_mut(name) {
             known.pending = None;
             if let Ok(found) = answer {
                 known.last = Some(found.clone());
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CacheEntry>> {
-        self.known.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -173,7 +170,7 @@ mod tests {
         let count = Arc::clone(&lookup_count);
         let names = Resolver::new(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
-            answers.lock().expect("no holder of this lock panics").recv().expect("the test says something")
+            answers.lock().recv().expect("the test says something")
         });
         (names, say, lookup_count)
     }
@@ -196,7 +193,7 @@ mod tests {
 
         say.send(Ok(vec![address(2)])).expect("it answers at last");
         say.send(Err(io::Error::other("broken"))).expect("and fails then");
-        while names.lock()["node:1"].last != Some(vec![address(2)]) {
+        while names.known.lock()["node:1"].last != Some(vec![address(2)]) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(names.resolve("node:1", soon()).await.expect("the newest"), [address(2)]);

@@ -11,7 +11,7 @@ use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     task::Poll,
@@ -24,6 +24,8 @@ use tokio::{
     task::AbortHandle,
     time::{Instant, sleep, timeout},
 };
+
+use crate::sync::Mutex;
 
 #[cfg(feature = "node")]
 use super::local_users::LocalUsers;
@@ -124,7 +126,7 @@ impl Listener {
     }
 
     fn handle_accept_error(&self, error: &io::Error) {
-        let mut last_warning = self.last_warning.lock().expect("no holder of this lock panics");
+        let mut last_warning = self.last_warning.lock();
         if last_warning.is_none_or(|last_warning| last_warning.elapsed() >= ERROR_LOG_INTERVAL) {
             *last_warning = Some(Instant::now());
             let port = self.sockets.first().and_then(|socket| socket.local_addr().ok());
@@ -151,7 +153,7 @@ impl ConnectionLimit {
         loop {
             let left = self.left.notified();
             {
-                let open = self.lock();
+                let open = self.open.lock();
                 if open.connections.len() <= self.max {
                     return;
                 }
@@ -164,7 +166,7 @@ impl ConnectionLimit {
 
     fn acquire(self: &Arc<Self>) -> ConnectionPermit {
         let rests = Arc::new(AtomicBool::new(true));
-        let mut open = self.lock();
+        let mut open = self.open.lock();
         if open.connections.len() >= self.max {
             open.evict_oldest_idle();
         }
@@ -172,10 +174,6 @@ impl ConnectionLimit {
         open.next += 1;
         open.connections.insert(number, TrackedConnection { rests: Arc::clone(&rests), task: None });
         ConnectionPermit { connection_limit: Arc::clone(self), number, rests }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, OpenConnections> {
-        self.open.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -192,7 +190,7 @@ impl OpenConnections {
 impl ConnectionPermit {
     /// Registers the task that serves the connection, so that eviction can abort the task.
     pub fn set_task(&self, task: AbortHandle) {
-        if let Some(connection) = self.connection_limit.lock().connections.get_mut(&self.number) {
+        if let Some(connection) = self.connection_limit.open.lock().connections.get_mut(&self.number) {
             connection.task = Some(task);
         }
     }
@@ -205,7 +203,7 @@ impl ConnectionPermit {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        self.connection_limit.lock().connections.remove(&self.number);
+        self.connection_limit.open.lock().connections.remove(&self.number);
         self.connection_limit.left.notify_one();
     }
 }

@@ -1,13 +1,11 @@
 //! Limits the number of unauthenticated connections on the peer port. The newest connection evicts the oldest, so
 //! unauthenticated clients can neither exhaust a node's connections nor lock out its peers.
 
-use std::{
-    collections::VecDeque,
-    io,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{collections::VecDeque, io, sync::Arc};
 
 use tokio_util::sync::CancellationToken;
+
+use crate::sync::Mutex;
 
 /// Each member opens a few concurrent connections at startup and keeps one idle connection to the leader.
 const PENDING_HANDSHAKES_MAX: usize = 64;
@@ -26,7 +24,7 @@ impl PendingHandshakes {
 
     fn register(&self) -> HandshakeGuard<'_> {
         let guest = HandshakeGuard { among: self, removed: Arc::default() };
-        let mut waiting = self.lock();
+        let mut waiting = self.0.lock();
         waiting.push_back(Arc::clone(&guest.removed));
         if waiting.len() > PENDING_HANDSHAKES_MAX
             && let Some(oldest) = waiting.pop_front()
@@ -34,10 +32,6 @@ impl PendingHandshakes {
             oldest.cancel();
         }
         guest
-    }
-
-    fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<CancellationToken>>> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -48,7 +42,7 @@ struct HandshakeGuard<'a> {
 
 impl Drop for HandshakeGuard<'_> {
     fn drop(&mut self) {
-        self.among.lock().retain(|waiting| !Arc::ptr_eq(waiting, &self.removed));
+        self.among.0.lock().retain(|waiting| !Arc::ptr_eq(waiting, &self.removed));
     }
 }
 
@@ -73,6 +67,6 @@ mod tests {
 
         drop(others);
         assert!(strangers.admit(async { Ok(7) }).await.is_ok_and(|proved| proved == 7));
-        assert!(strangers.lock().is_empty());
+        assert!(strangers.0.lock().is_empty());
     }
 }

@@ -4,11 +4,7 @@
 //! handshake, so the connection can never carry data. The certificate is public and proves nothing about the node. The
 //! caller uses it as the only trusted CA of later connections, which rustls verifies as usual.
 
-use std::{
-    fmt, io,
-    str::FromStr,
-    sync::{Arc, Mutex},
-};
+use std::{fmt, io, str::FromStr, sync::Arc};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::digest::{SHA256, digest};
@@ -19,7 +15,7 @@ use rustls::{
 };
 
 use super::{external::CLUSTER_CA_PROTOCOL, handshake::connect_tls, provider::provider};
-use crate::net;
+use crate::{net, sync::Mutex};
 
 const FINGERPRINT_DIGITS: usize = 64;
 const PEM_LINE_CHARS: usize = 64;
@@ -75,7 +71,7 @@ pub async fn fetch_pinned_ca(address: &str, pin: &CaFingerprint) -> Result<(Stri
     let local = socket.local_addr()?.ip().to_canonical();
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let aborted = connect_tls(Arc::new(config), host, socket).await;
-    let Some(chain) = recorder.0.lock().expect("no holder of this lock panics").take() else {
+    let Some(chain) = recorder.0.lock().take() else {
         return Err(aborted.err().map_or(PinError::OtherCa, PinError::Unreachable));
     };
     let ca = chain.iter().find(|der| CaFingerprint::of(der) == *pin).ok_or(PinError::OtherCa)?;
@@ -100,7 +96,7 @@ impl ServerCertVerifier for ChainRecorder {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        *self.0.lock().expect("no holder of this lock panics") = Some(issuers.iter().map(|der| der.to_vec()).collect());
+        *self.0.lock() = Some(issuers.iter().map(|der| der.to_vec()).collect());
         Err(ABORT)
     }
 

@@ -1,14 +1,11 @@
 //! Tracks the addresses that still use plaintext on a port in `optional` mode. Once there are none, the port can
 //! require TLS.
 
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 
 use tokio::time::Instant;
+
+use crate::sync::Mutex;
 
 /// The maximum number of tracked addresses. A longer list would not be displayed anyway.
 const ADDRESSES_MAX: usize = 1_000;
@@ -31,7 +28,7 @@ pub struct PlaintextGuard {
 
 impl PlaintextTracker {
     pub fn track(self: &Arc<Self>, address: IpAddr) -> PlaintextGuard {
-        let mut addresses = self.lock();
+        let mut addresses = self.0.lock();
         if addresses.len() >= ADDRESSES_MAX && !addresses.contains_key(&address) {
             evict_oldest(&mut addresses);
         }
@@ -46,13 +43,9 @@ impl PlaintextTracker {
 
     /// Returns the addresses with a plaintext connection that is open or was closed less than `within` ago.
     pub fn recent(&self, within: Duration) -> Vec<IpAddr> {
-        let mut addresses = self.lock();
+        let mut addresses = self.0.lock();
         addresses.retain(|_, activity| activity.open > 0 || activity.last.elapsed() < within);
         addresses.keys().copied().collect()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, AddressActivity>> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -66,7 +59,7 @@ fn evict_oldest(addresses: &mut BTreeMap<IpAddr, AddressActivity>) {
 
 impl Drop for PlaintextGuard {
     fn drop(&mut self) {
-        if let Some(activity) = self.tracker.lock().get_mut(&self.address) {
+        if let Some(activity) = self.tracker.0.lock().get_mut(&self.address) {
             activity.open = activity.open.saturating_sub(1);
             activity.last = Instant::now();
         }

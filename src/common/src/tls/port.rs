@@ -1,12 +1,6 @@
 //! The current TLS mode and certificate of a port. Both can change while the node runs.
 
-use std::{
-    collections::BTreeSet,
-    io,
-    net::IpAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, net::IpAddr, sync::Arc, time::Duration};
 
 use rustls::{ClientConfig, ServerConfig, pki_types::CertificateDer};
 use tokio::{
@@ -27,7 +21,10 @@ use super::{
     plaintext_tracker::{PlaintextGuard, PlaintextTracker},
     stream::MaybeTlsStream,
 };
-use crate::net::{connect, round_trip_time};
+use crate::{
+    net::{connect, round_trip_time},
+    sync::Mutex,
+};
 
 /// The byte that a node sends after accepting the certificate of a connecting node. In TLS 1.3, the connecting node
 /// would otherwise learn of a rejection only on its first request.
@@ -153,7 +150,7 @@ impl TlsPort {
             return;
         }
         let cause = format!("{description}: {error}");
-        let mut reported = self.reported.lock().expect("no holder of this lock panics");
+        let mut reported = self.reported.lock();
         if reported.len() < REPORTED_MAX && reported.insert(cause.clone()) {
             tracing::warn!("{cause}");
         }

@@ -372,7 +372,7 @@ impl NodeCore {
     }
 
     fn swap_cluster_in_memory(&self, cluster: Option<ClusterId>) -> Option<ClusterId> {
-        std::mem::replace(&mut self.identity.lock().expect("no holder of this lock panics").cluster, cluster)
+        std::mem::replace(&mut self.identity.lock().cluster, cluster)
     }
 
     pub(crate) fn check_restore_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
@@ -386,7 +386,7 @@ impl NodeCore {
 
     /// Makes this node reject invitations from now on, unless the restore fails.
     fn reject_invitations(&self) -> Result<RejectInvitationsGuard<'_>, RestoreError> {
-        let identity = self.identity.lock().expect("no holder of this lock panics");
+        let identity = self.identity.lock();
         if identity.cluster.is_some() {
             return Err(MembershipError::BootstrapInProgress.into());
         }

@@ -5,9 +5,9 @@
 //! converted to the boot-time clock. Each sample holds a reading of both clocks. A quorum acknowledgment is converted
 //! with the sample taken before the request was sent, not with the newest sample.
 
-use std::{collections::VecDeque, sync::Mutex};
+use std::collections::VecDeque;
 
-use raftq_common::clock::Clock;
+use raftq_common::{clock::Clock, sync::Mutex};
 use tokio::time::Instant;
 
 /// A sample is stored only after a suspend, so this limit is about the number of suspends that are remembered.
@@ -37,7 +37,7 @@ impl LeaderLeaseClock {
             return;
         }
 
-        let mut samples = self.0.lock().expect("no holder of this lock panics");
+        let mut samples = self.0.lock();
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
@@ -46,7 +46,7 @@ impl LeaderLeaseClock {
 
     /// Converts a past instant to milliseconds of [`Clock::monotonic_ms`]. `None` if there is no sample from before it.
     pub fn to_boot_ms(&self, instant: Instant) -> Option<u64> {
-        let samples = self.0.lock().expect("no holder of this lock panics");
+        let samples = self.0.lock();
         let sample = samples.iter().rev().find(|sample| sample.instant <= instant)?;
         Some(sample.boot_ms.saturating_add((instant - sample.instant).as_millis() as u64))
     }

@@ -4,9 +4,10 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
     time::{Duration, Instant},
 };
+
+use raftq_common::sync::Mutex;
 
 use crate::rpc::{message::RpcKind, pool::CallError};
 
@@ -36,22 +37,24 @@ impl Reachability {
             }
             // Other requests can take long on a healthy member.
             Some(CallError::Timeout { .. }) => {}
-            Some(CallError::Unreachable { .. }) => self.outages().entry(id).or_insert_with(outage).is_silent = false,
+            Some(CallError::Unreachable { .. }) => {
+                self.outages.lock().entry(id).or_insert_with(outage).is_silent = false;
+            }
             _ => self.record_response(id),
         }
     }
 
     pub fn record_response(&self, id: u64) {
-        self.outages().remove(&id);
+        self.outages.lock().remove(&id);
     }
 
     pub fn record_timeout(&self, id: u64) {
-        self.outages().entry(id).or_insert_with(outage).is_silent = true;
+        self.outages.lock().entry(id).or_insert_with(outage).is_silent = true;
     }
 
     /// The timeout for an optional request, or `None` if the member should be skipped.
     pub fn timeout(&self, id: u64, normal: Duration) -> Option<Duration> {
-        let mut outages = self.outages();
+        let mut outages = self.outages.lock();
         let Some(outage) = outages.get_mut(&id).filter(|outage| outage.is_silent) else { return Some(normal) };
         if outage.probed_at.is_some_and(|at| at.elapsed() < PROBE_INTERVAL) {
             return None;
@@ -62,11 +65,7 @@ impl Reachability {
 
     /// How long the member has been unreachable, or `None` if it responds.
     pub fn downtime(&self, id: u64) -> Option<Duration> {
-        self.outages().get(&id).map(|outage| outage.since.elapsed())
-    }
-
-    fn outages(&self) -> MutexGuard<'_, BTreeMap<u64, Outage>> {
-        self.outages.lock().expect("no holder of this lock panics")
+        self.outages.lock().get(&id).map(|outage| outage.since.elapsed())
     }
 }
 

@@ -17,11 +17,12 @@ use std::{
     fmt::Debug,
     io,
     ops::{Bound, Range, RangeBounds},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
 use futures::{Stream, TryStreamExt, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use raftq_common::sync::Mutex;
 use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::task::TaskTracker;
@@ -117,28 +118,28 @@ impl LogStore {
     }
 
     pub fn last_id(&self) -> Option<LogId> {
-        self.cache().last
+        self.cache.lock().last
     }
 
     /// Whether the entry at `index` is on this node's disk.
     pub fn is_durable(&self, index: u64) -> bool {
-        index < self.cache().durable_below()
+        index < self.cache.lock().durable_below()
     }
 
     /// The approximate size of the log's entries, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.cache().disk_bytes()
+        self.cache.lock().disk_bytes()
     }
 
     /// The last index that can be purged while retaining about `keep_bytes` of entries. `None` if there is nothing to
     /// purge.
     pub fn purge_point(&self, keep_bytes: u64) -> Option<u64> {
-        self.cache().purge_point(keep_bytes)
+        self.cache.lock().purge_point(keep_bytes)
     }
 
     /// Writes the commit index to the journal without a sync, so that it survives the death of this process.
     pub fn record_commit(&self) -> Result<(), StorageError> {
-        let record = codec::encode(Format::META, &self.cache().commit_record);
+        let record = codec::encode(Format::META, &self.cache.lock().commit_record);
         self.journal.set_unsynced_metadata(COMMITTED, record)
     }
 
@@ -162,10 +163,6 @@ impl LogStore {
         self.reads.wait().await;
     }
 
-    fn cache(&self) -> MutexGuard<'_, LogCache> {
-        self.cache.lock().expect("no holder of this lock panics")
-    }
-
     async fn send_command(&self, command: WriterCommand) -> Result<(), io::Error> {
         self.commands.send(command).await.map_err(|_| writer_stopped_error())
     }
@@ -179,7 +176,7 @@ impl LogStore {
     /// Fails if entry `start` has been purged. The reader would otherwise mistake the first remaining entry for
     /// `start`.
     fn ensure_not_purged(&self, start: u64) -> Result<(), io::Error> {
-        let first = self.cache().first_index();
+        let first = self.cache.lock().first_index();
         if start < first {
             return Err(io::Error::other(format!("entry {start} was purged from the log, which begins at {first}")));
         }
@@ -218,7 +215,7 @@ impl LogStore {
         // The cached entries are copied under the same lock as their bounds, because the writer can evict them at any
         // time.
         let (start, end, cached_from, cached) = {
-            let cache = self.cache();
+            let cache = self.cache.lock();
             let (start, end) = cache.clamp(start, end);
             (start, end, cache.cached_from(), cache.cached(start, end))
         };
@@ -256,7 +253,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         range: RB,
     ) -> Result<Vec<LogEntry>, io::Error> {
         let Range { start, end } = half_open(&range);
-        let (start, end) = self.cache().clamp(start, end);
+        let (start, end) = self.cache.lock().clamp(start, end);
         self.read_within(start, end, PayloadBudget(READ_BYTES_MAX)).try_collect().await
     }
 
@@ -269,7 +266,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.cache().vote)
+        Ok(self.cache.lock().vote)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
@@ -281,7 +278,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let cache = self.cache();
+        let cache = self.cache.lock();
         Ok(LogState { last_purged_log_id: cache.purged, last_log_id: cache.last })
     }
 
@@ -291,14 +288,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let vote = *vote;
-        self.cache().vote = Some(vote);
+        self.cache.lock().vote = Some(vote);
         // A node that forgot its vote in a crash could vote twice in one term, so this waits for the sync.
         self.send_command_and_wait(|ack| WriterCommand::Vote { vote, ack }).await
     }
 
     /// Only remembers the commit. The apply thread writes it, because this thread must not wait for the file system.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
-        let mut cache = self.cache();
+        let mut cache = self.cache.lock();
         cache.committed = committed;
         if let Some(committed) = committed {
             cache.commit_record.advance(committed);
@@ -307,7 +304,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn read_committed(&mut self) -> Result<Option<LogId>, io::Error> {
-        Ok(self.cache().committed)
+        Ok(self.cache.lock().committed)
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -317,7 +314,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     {
         // The entries are readable at once, so that replication runs in parallel with this node's sync.
         let entries: Vec<_> = entries.into_iter().collect();
-        self.cache().append(&entries);
+        self.cache.lock().append(&entries);
         if let Some(last) = entries.last() {
             self.last_index.send_replace(last.log_id.index);
         }
@@ -328,12 +325,12 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = last_log_id.map_or(0, |id| id.index + 1);
-        self.cache().truncate_after(last_log_id);
+        self.cache.lock().truncate_after(last_log_id);
         self.send_command_and_wait(|ack| WriterCommand::Truncate { from, ack }).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.cache().purge(log_id);
+        self.cache.lock().purge(log_id);
         // Nothing waits for the disk, because a purge that is lost in a crash only leaves a longer log.
         self.send_command(WriterCommand::Purge { upto: log_id }).await
     }

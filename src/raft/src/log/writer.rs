@@ -3,12 +3,13 @@
 use std::{
     io,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use openraft::storage::IOFlushed;
+use raftq_common::sync::Mutex;
 use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -141,7 +142,7 @@ impl WriterTask {
             match command {
                 WriterCommand::Append { entries, ack } => {
                     if let (Ok(()), Some(last)) = (result, entries.last()) {
-                        self.cache.lock().expect("no holder of this lock panics").mark_durable(last.log_id.index + 1);
+                        self.cache.lock().mark_durable(last.log_id.index + 1);
                         self.durable_index.send_replace(last.log_id.index);
                     }
                     ack.io_completed(outcome());

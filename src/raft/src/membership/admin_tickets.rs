@@ -4,12 +4,9 @@
 //! nothing new, because a member can already propose any command. A ticket works once, because the client port can be
 //! plaintext.
 
-use std::{
-    collections::HashMap,
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::HashMap, time::Duration};
 
+use raftq_common::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::{
@@ -28,11 +25,11 @@ pub struct AdminTickets(Mutex<HashMap<String, Instant>>);
 impl AdminTickets {
     /// Returns whether the ticket was valid.
     pub fn redeem(&self, ticket: &str) -> bool {
-        self.lock().remove(ticket).is_some_and(|issued_at| issued_at.elapsed() < LIFETIME)
+        self.0.lock().remove(ticket).is_some_and(|issued_at| issued_at.elapsed() < LIFETIME)
     }
 
     fn issue(&self) -> Option<String> {
-        let mut tickets = self.lock();
+        let mut tickets = self.0.lock();
         tickets.retain(|_, issued_at| issued_at.elapsed() < LIFETIME);
         if tickets.len() >= TICKETS_MAX {
             return None;
@@ -41,10 +38,6 @@ impl AdminTickets {
         let ticket = format!("{:032x}", rand::random::<u128>());
         tickets.insert(ticket.clone(), Instant::now());
         Some(ticket)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HashMap<String, Instant>> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

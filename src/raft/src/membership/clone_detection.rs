@@ -119,8 +119,7 @@ impl NodeCore {
             }
         };
 
-        let leader_address =
-            self.leader_address.lock().expect("no holder of this lock panics").map(|at| at.to_string());
+        let leader_address = self.leader_address.lock().map(|at| at.to_string());
         let leader = self.leader().map(|leader| leader.id).filter(|id| *id != self.options.id).zip(leader_address);
         HelloReply { receiver: self.process_identity(), found, leader }
     }

@@ -1,12 +1,9 @@
 //! Decides whether a member is healthy. Heartbeats do not reach the disk, so a response alone proves nothing: a healthy
 //! member has also stored the entries that the leader had ten seconds ago.
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
+use raftq_common::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::{membership::quorum::is_majority, node_core::NodeCore};
@@ -30,7 +27,7 @@ struct Samples {
 impl LogEnds {
     /// Takes a sample if one is due.
     pub fn record(&self, term: u64, last_index: u64, now: Instant) {
-        let mut samples = self.lock();
+        let mut samples = self.0.lock();
         if samples.term != term {
             *samples = Samples { term, ..Samples::default() };
         }
@@ -47,12 +44,8 @@ impl LogEnds {
 
     /// The entry that a healthy member has stored by now. A new leader requires none.
     pub fn required_index(&self, term: u64) -> Option<u64> {
-        let samples = self.lock();
+        let samples = self.0.lock();
         samples.indexes.front().copied().filter(|_| samples.term == term && samples.indexes.len() > STORE_SECONDS)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Samples> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -1,20 +1,14 @@
 //! Information about the members' processes, collected by
 //! [`cluster::introductions`](crate::membership::clone_detection).
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::time::Instant;
 
 use crate::{options::Timers, rpc::message::ProcessIdentity};
 
 #[derive(Debug, Default)]
-pub struct PeerIdentities(Mutex<PeerIdentityState>);
-
-#[derive(Debug, Default)]
-pub struct PeerIdentityState {
+pub struct PeerIdentities {
     /// The most recently seen process of each other member.
     pub members: BTreeMap<u64, ProcessIdentity>,
     /// Warnings for the operator about the nodes' configuration, one sentence each.
@@ -24,12 +18,6 @@ pub struct PeerIdentityState {
 }
 
 impl PeerIdentities {
-    pub fn lock(&self) -> MutexGuard<'_, PeerIdentityState> {
-        self.0.lock().expect("no holder of this lock panics")
-    }
-}
-
-impl PeerIdentityState {
     /// How long a leader with `own_timers` can assume that it is still the leader after a majority has responded.
     /// After that, the voter with the shortest timeouts may have elected a new leader.
     pub fn leader_lease_ms(&self, own_timers: Timers, voters: &BTreeSet<u64>) -> u64 {
@@ -61,9 +49,9 @@ mod tests {
 
     #[test]
     fn leader_lease_uses_shortest_voter_timeouts() {
-        let known = PeerIdentityState {
+        let known = PeerIdentities {
             members: BTreeMap::from([member(2, Timers::WAN), member(3, Timers::TEST), member(4, Timers::LAN)]),
-            ..PeerIdentityState::default()
+            ..PeerIdentities::default()
         };
         for (own_timers, voters, lease_ms, other) in [
             (Timers::WAN, &[1][..], 2_000, None),

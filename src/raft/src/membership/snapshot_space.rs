@@ -4,13 +4,10 @@
 //! same state, and a cluster would otherwise discover that it cannot heal only after an outage. The leader makes the
 //! same check before each transfer, before it adds a member, and periodically for a warning.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use raftq_common::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::{
@@ -82,16 +79,16 @@ impl SnapshotTransfers {
     }
 
     pub fn mark_blocked(&self, member: u64) {
-        lock(&self.states).insert(member, TransferState::Blocked(Instant::now()));
+        self.states.lock().insert(member, TransferState::Blocked(Instant::now()));
     }
 
     pub fn mark_sending(&self, member: u64) -> SendingGuard<'_> {
-        lock(&self.states).insert(member, TransferState::Sending);
+        self.states.lock().insert(member, TransferState::Sending);
         SendingGuard { transfers: self, member }
     }
 
     async fn find_shortage(&self, available: u64) -> Option<SnapshotObstacle> {
-        let is_any_blocked = lock(&self.states).values().any(|state| state.is_blocked());
+        let is_any_blocked = self.states.lock().values().any(|state| state.is_blocked());
         let urgency = if is_any_blocked { Urgency::Blocked } else { Urgency::Warning };
         // If the rows cannot be measured, this node is stopping.
         let needed = self.snapshots.space_needed_beyond(available, urgency).await.ok()??;
@@ -99,11 +96,11 @@ impl SnapshotTransfers {
     }
 
     fn is_blocked(&self, member: u64) -> bool {
-        lock(&self.states).get(&member).is_some_and(|state| state.is_blocked())
+        self.states.lock().get(&member).is_some_and(|state| state.is_blocked())
     }
 
     fn is_sending(&self, member: u64) -> bool {
-        lock(&self.states).get(&member) == Some(&TransferState::Sending)
+        self.states.lock().get(&member) == Some(&TransferState::Sending)
     }
 }
 
@@ -115,7 +112,7 @@ impl TransferState {
 
 impl Drop for SendingGuard<'_> {
     fn drop(&mut self) {
-        lock(&self.transfers.states).remove(&self.member);
+        self.transfers.states.lock().remove(&self.member);
     }
 }
 
@@ -143,7 +140,7 @@ impl NodeCore {
     /// Warnings about members that cannot receive a snapshot. A follower reports only its own failure.
     pub(crate) fn snapshot_warnings(&self) -> Vec<String> {
         if self.own_leadership().is_some() {
-            return lock(&self.snapshot_transfers.warnings).values().cloned().collect();
+            return self.snapshot_transfers.warnings.lock().values().cloned().collect();
         }
         self.snapshot_receiver
             .recent_failure()
@@ -157,7 +154,7 @@ impl NodeCore {
         while !self.fatal_error.is_set() {
             sleep(CHECK_INTERVAL).await;
             let warnings = self.check_snapshot_space().await;
-            let known = std::mem::replace(&mut *lock(&self.snapshot_transfers.warnings), warnings.clone());
+            let known = std::mem::replace(&mut *self.snapshot_transfers.warnings.lock(), warnings.clone());
             for (_, warning) in warnings.iter().filter(|(id, _)| !known.contains_key(id)) {
                 tracing::warn!("{warning}");
             }
@@ -200,8 +197,4 @@ impl NodeCore {
 
 fn blocked_warning(id: u64, cause: &str) -> String {
     format!("node {id} cannot catch up: {cause}")
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().expect("no holder of this lock panics")
 }

@@ -2,10 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::Mutex,
     time::Duration,
 };
 
+use raftq_common::sync::Mutex;
 use tokio::{sync::watch, time::Instant};
 
 /// How long a member can take to stop after receiving permission. A member that responds later than this has restarted.
@@ -45,13 +45,13 @@ impl StopRequests {
         is_quorum: impl FnOnce(&BTreeSet<u64>) -> bool,
     ) -> bool {
         // The lock is held until the decision is recorded. Otherwise, two members could each rely on the other to stay.
-        let mut requested_at = self.requested_at.lock().expect("no holder of this lock panics");
+        let mut requested_at = self.requested_at.lock();
         requested_at.insert(id, Instant::now());
         let staying = silences.iter().filter(|&(&other, &silent)| other != id && !self.has_stopped(other, silent));
         let staying = staying.map(|(&other, _)| other).collect();
         let is_permitted = *self.permit_all.borrow() || is_quorum(&staying);
         if is_permitted {
-            self.permitted_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
+            self.permitted_at.lock().insert(id, Instant::now());
         } else {
             self.refused_at.send_replace(Some(Instant::now()));
         }
@@ -74,13 +74,13 @@ impl StopRequests {
     }
 
     pub fn wants_to_stop(&self, id: u64) -> bool {
-        let requested_at = self.requested_at.lock().expect("no holder of this lock panics");
+        let requested_at = self.requested_at.lock();
         requested_at.get(&id).is_some_and(|at| at.elapsed() < REQUEST_LIFETIME)
     }
 
     /// Whether member `id`, which has not responded for `silent`, is still the process that was permitted to stop.
     fn has_stopped(&self, id: u64, silent: Duration) -> bool {
-        let permitted_at = self.permitted_at.lock().expect("no holder of this lock panics");
+        let permitted_at = self.permitted_at.lock();
         permitted_at.get(&id).is_some_and(|at| at.elapsed() < silent + STOP_TIME_MAX)
     }
 }

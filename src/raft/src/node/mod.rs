@@ -11,7 +11,7 @@ use std::{
     collections::BTreeSet,
     path::PathBuf,
     sync::{
-        Arc, Mutex, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64},
     },
     time::Duration,
@@ -19,7 +19,7 @@ use std::{
 
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread, task::boxed};
+use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread, sync::Mutex, task::boxed};
 use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
 use tokio::{
     runtime::Handle,
@@ -41,10 +41,7 @@ use crate::{
     },
     log::store::LogWriter,
     maintenance::{MaintenanceTask, compaction::CompactionTask, data_dir_check},
-    membership::{
-        admin_tickets::AdminTickets, peer_identities::PeerIdentities, snapshot_space::SnapshotTransfers,
-        stop_requests::StopRequests,
-    },
+    membership::{admin_tickets::AdminTickets, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
     node_core::{CompactionSignals, NodeCore, Raft},
     options::NodeOptions,
     outputs::locate::ClusterOutputs,
@@ -257,7 +254,7 @@ impl Node {
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
             opened_at: Instant::now(),
-            peer_identities: PeerIdentities::default(),
+            peer_identities: Mutex::default(),
             reachability: super::leadership::reachability::Reachability::default(),
             incarnation: rand::random(),
         });
@@ -567,7 +564,7 @@ impl Node {
         self.core.peers.close();
 
         // The threads outlive the tasks, some of which run on them. Only the first clone that halts finds them here.
-        let threads = self.threads.lock().expect("no holder of this lock panics").take();
+        let threads = self.threads.lock().take();
         let Some(threads) = threads else { return };
         threads.join().await;
         self.core.release_stores().await;
@@ -576,7 +573,7 @@ impl Node {
 
 /// Returns a function that reads the current cluster ID, which a node receives when it joins.
 fn read_cluster_id(identity: Arc<Mutex<DiskIdentity>>) -> impl Fn() -> Option<ClusterId> {
-    move || identity.lock().expect("no holder of this lock panics").cluster
+    move || identity.lock().cluster
 }
 
 /// Publishes leadership changes as soon as Raft reports them, and stops the node if Raft's task has panicked.

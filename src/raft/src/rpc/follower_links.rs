@@ -1,10 +1,8 @@
 //! What the leader has learned about its links to the followers, which decides whether it overlaps entries.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
+
+use raftq_common::sync::Mutex;
 
 /// Below this round trip, overlapping entries would only make them smaller, and small entries cost more per request.
 const PIPELINING_ROUND_TRIP_MIN: Duration = Duration::from_millis(1);
@@ -15,17 +13,13 @@ pub struct FollowerLinks(Mutex<BTreeMap<u64, Duration>>);
 
 impl FollowerLinks {
     pub fn set_round_trip(&self, follower: u64, round_trip: Duration) {
-        self.lock().insert(follower, round_trip);
+        self.0.lock().insert(follower, round_trip);
     }
 
     /// Whether several entries in flight commit sooner than one at a time.
     pub fn favor_pipelining(&self, mut voters: impl Iterator<Item = u64>) -> bool {
-        let round_trips = self.lock();
+        let round_trips = self.0.lock();
         voters.any(|voter| round_trips.get(&voter).is_some_and(|round_trip| *round_trip >= PIPELINING_ROUND_TRIP_MIN))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, Duration>> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -20,7 +20,7 @@ use std::{
     io::{self, Read, Write},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -33,6 +33,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use openraft::storage::RaftSnapshotBuilder;
+use raftq_common::sync::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -278,11 +279,7 @@ impl SnapshotManager {
     /// The last entry whose effects are known to be durable. The log is never purged beyond it, which is why the state
     /// store is safe without a write-ahead log.
     pub fn last_flushed(&self) -> Option<LogId> {
-        *self.lock_flushed()
-    }
-
-    fn lock_flushed(&self) -> MutexGuard<'_, Option<LogId>> {
-        self.flushed.lock().expect("no holder of this lock panics")
+        *self.flushed.lock()
     }
 
     /// A new file for a backup that is received, or a snapshot that is written.
@@ -297,7 +294,7 @@ impl SnapshotManager {
     }
 
     fn set_flushed(&self, log_id: Option<LogId>) {
-        let mut flushed = self.lock_flushed();
+        let mut flushed = self.flushed.lock();
         // A newer state may have been installed during the flush.
         *flushed = (*flushed).max(log_id);
     }
@@ -322,12 +319,12 @@ impl SnapshotManager {
 
     /// Creates an empty state store that never becomes the current store. The next startup removes a leftover store.
     pub(crate) fn scratch_store(&self) -> Result<Store, StorageError> {
-        let identity = self.identity.lock().expect("no holder of this lock panics").clone();
+        let identity = self.identity.lock().clone();
         self.data.create_state(StoreGeneration::SCRATCH, &identity, FAMILIES)
     }
 
     fn cluster(&self) -> crate::storage::ClusterId {
-        self.identity.lock().expect("no holder of this lock panics").cluster.unwrap_or_default()
+        self.identity.lock().cluster.unwrap_or_default()
     }
 
     /// Removes files that a crash left behind.

@@ -7,13 +7,13 @@
 use std::{
     io::{self, Read},
     pin::pin,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::{Buf, Bytes};
 use futures::{Stream, TryStreamExt};
-use raftq_common::os::disk::disk_space;
+use raftq_common::{os::disk::disk_space, sync::Mutex};
 use raftq_output::OutputStore;
 use tokio::{
     sync::{Semaphore, SemaphorePermit, mpsc},
@@ -80,7 +80,7 @@ impl SnapshotReceiver {
 
     /// Why the last snapshot could not be loaded, for as long as the pause after it lasts. This blocks on the disk.
     pub fn recent_failure(&self) -> Option<String> {
-        let failure = self.lock_failure().clone()?;
+        let failure = self.failure.lock().clone()?;
         failure.blocks_retry(self.available_bytes()).then_some(failure.cause)
     }
 
@@ -97,14 +97,14 @@ impl SnapshotReceiver {
         let disk = Arc::clone(&self.disk);
         let available = self.snapshots.tasks.spawn_blocking(move || disk.available_bytes()).await?;
 
-        let previous = self.lock_failure().clone();
+        let previous = self.failure.lock().clone();
         if let Some(failure) = previous.as_ref().filter(|failure| failure.blocks_retry(available)) {
             return Err(io::Error::other(failure.cause.clone()));
         }
 
         match self.load(meta, chunks).await? {
             Ok(staged) => {
-                *self.lock_failure() = None;
+                *self.failure.lock() = None;
                 Ok(ReceivedSnapshot { staged: Arc::new(staged), _slot: slot })
             }
             Err(error) => Err(self.record_failure(&error, available, previous)),
@@ -117,7 +117,7 @@ impl SnapshotReceiver {
         let pause = previous.map_or(PAUSE_MIN, |previous| (previous.pause * 2).min(PAUSE_MAX));
         tracing::warn!(%cause, retry_in = ?pause, "cannot catch up");
 
-        *self.lock_failure() = Some(LoadFailure { cause: cause.clone(), available, at: Instant::now(), pause });
+        *self.failure.lock() = Some(LoadFailure { cause: cause.clone(), available, at: Instant::now(), pause });
         io::Error::other(cause)
     }
 
@@ -144,10 +144,6 @@ impl SnapshotReceiver {
                 Err(error)
             }
         }
-    }
-
-    fn lock_failure(&self) -> MutexGuard<'_, Option<LoadFailure>> {
-        self.failure.lock().expect("no holder of this lock panics")
     }
 }
 

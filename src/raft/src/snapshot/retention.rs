@@ -3,12 +3,9 @@
 //! A follower that has installed a snapshot needs the subsequent entries. If they were purged during the transfer, the
 //! follower would need another snapshot, and under steady load this would repeat indefinitely.
 
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use raftq_common::sync::Mutex;
 use tokio::time::Instant;
 
 /// How long the log is retained after a transfer. By then Raft knows the follower's index, which protects the entries.
@@ -34,7 +31,7 @@ pub struct LogRetentionGuard {
 
 impl LogRetention {
     pub fn add(&self, index: u64) -> LogRetentionGuard {
-        let mut indices = self.0.lock().expect("no holder of this lock panics");
+        let mut indices = self.0.lock();
         indices.last += 1;
         let number = indices.last;
         indices.retained.insert(number, (index, None));
@@ -43,7 +40,7 @@ impl LogRetention {
 
     /// The lowest snapshot index whose subsequent entries must be retained.
     pub fn lowest(&self, now: Instant) -> Option<u64> {
-        let mut indices = self.0.lock().expect("no holder of this lock panics");
+        let mut indices = self.0.lock();
         indices.retained.retain(|_, (_, until)| until.is_none_or(|until| now < until));
         indices.retained.values().map(|(index, _)| *index).min()
     }
@@ -51,7 +48,7 @@ impl LogRetention {
 
 impl Drop for LogRetentionGuard {
     fn drop(&mut self) {
-        let mut indices = self.all.0.lock().expect("no holder of this lock panics");
+        let mut indices = self.all.0.lock();
         let (_, until) = indices.retained.get_mut(&self.number).expect("an entry stays until its reader has dropped");
         *until = Some(Instant::now() + LINGER);
     }

@@ -6,9 +6,10 @@
 use std::{
     fs::File,
     io::{self, Read},
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
 };
 
+use raftq_common::sync::Mutex;
 use raftq_types::feature_level::FeatureLevel;
 
 use super::{
@@ -32,7 +33,7 @@ pub struct StagedState {
 
 impl StagedState {
     fn take(&self) -> Option<CurrentState> {
-        self.current.lock().expect("no holder of this lock panics").take()
+        self.current.lock().take()
     }
 }
 
@@ -85,7 +86,7 @@ impl SnapshotManager {
         }
         self.check_level(header.applied.feature_level)?;
 
-        let mut identity = self.identity.lock().expect("no holder of this lock panics").clone();
+        let mut identity = self.identity.lock().clone();
         // A pristine node that installs a snapshot restores a backup. It belongs to the new cluster as soon as this
         // store is in use.
         identity.cluster = Some(header.cluster);
@@ -118,7 +119,7 @@ impl SnapshotManager {
     }
 
     fn check_cluster(&self, found: ClusterId) -> Result<(), SnapshotError> {
-        match self.identity.lock().expect("no holder of this lock panics").cluster {
+        match self.identity.lock().cluster {
             Some(wanted) if wanted != found => Err(SnapshotError::ClusterMismatch { found, wanted }),
             _ => Ok(()),
         }

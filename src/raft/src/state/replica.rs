@@ -16,11 +16,12 @@ use std::{
     collections::BTreeSet,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, RwLockReadGuard, RwLockWriteGuard,
+        Arc, RwLockReadGuard, RwLockWriteGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
 
+use raftq_common::sync::Mutex;
 use raftq_core::{
     State,
     rows::{Row, RowKey, RowReader, batches::GroupChange},
@@ -277,7 +278,7 @@ impl Replica {
 
     /// The first call returns the batches since the state was loaded. Later calls return the batches from now on.
     pub fn take_startup_batches(&self) -> BatchSubscription {
-        let startup = self.startup_batches.lock().expect("no holder of this lock panics").take();
+        let startup = self.startup_batches.lock().take();
         startup.unwrap_or_else(|| {
             // In this order, a concurrent batch can be reported twice, but cannot be missed.
             let batches = self.subscribe_batches();
@@ -299,32 +300,32 @@ impl Replica {
 
     /// The rows at the last hash mark. Never waits for apply.
     pub fn rows_at_mark(&self) -> Option<MarkedRows> {
-        self.marked_rows.lock().expect("no holder of this lock panics").clone()
+        self.marked_rows.lock().clone()
     }
 
     pub(crate) fn set_rows_at_mark(&self, marked_rows: Option<MarkedRows>) {
-        *self.marked_rows.lock().expect("no holder of this lock panics") = marked_rows;
+        *self.marked_rows.lock() = marked_rows;
     }
 
     /// Records jobs whose deletion has been written to the store.
     pub(crate) fn record_deleted_jobs(&self, jobs: impl Iterator<Item = JobId>) {
-        let mut deleted = self.deleted_jobs.lock().expect("no holder of this lock panics");
+        let mut deleted = self.deleted_jobs.lock();
         jobs.for_each(|job| deleted.add(job));
     }
 
     pub(crate) fn take_deleted_jobs(&self) -> DeletedJobs {
-        std::mem::take(&mut self.deleted_jobs.lock().expect("no holder of this lock panics"))
+        std::mem::take(&mut self.deleted_jobs.lock())
     }
 
     /// The position after the last chunk. Unlike [`Replica::read`] this never waits, so it works even if apply is
     /// stuck.
     pub fn summary(&self) -> StateSummary {
-        *self.summary.lock().expect("no holder of this lock panics")
+        *self.summary.lock()
     }
 
     /// The current state store. Never waits for apply.
     pub fn store(&self) -> Arc<Store> {
-        Arc::clone(&self.store.lock().expect("no holder of this lock panics"))
+        Arc::clone(&self.store.lock())
     }
 
     /// Lets readers of pinned rows stop the node when a read fails.
@@ -334,16 +335,16 @@ impl Replica {
 
     /// The version that all members run.
     pub fn common_version(&self) -> Option<Box<str>> {
-        self.common_version.lock().expect("no holder of this lock panics").clone()
+        self.common_version.lock().clone()
     }
 
     pub(crate) fn set_common_version(&self, version: Option<Box<str>>) {
-        *self.common_version.lock().expect("no holder of this lock panics") = version;
+        *self.common_version.lock() = version;
     }
 
     /// Replaces the state and returns the old one.
     pub(crate) fn replace(&self, current: CurrentState) -> CurrentState {
-        *self.store.lock().expect("no holder of this lock panics") = Arc::clone(&current.store);
+        *self.store.lock() = Arc::clone(&current.store);
         // Pinned rows would keep the old store on disk.
         self.set_rows_at_mark(None);
         self.last_skipped_index.store(current.state.faults().last.0, Ordering::Relaxed);
@@ -354,7 +355,7 @@ impl Replica {
 
     pub(crate) fn set_summary(&self, summary: StateSummary) {
         // A task that the index wakes may read the summary next, so the summary changes first.
-        *self.summary.lock().expect("no holder of this lock panics") = summary;
+        *self.summary.lock() = summary;
         self.index.send_replace(summary.index);
     }
 

@@ -118,7 +118,7 @@ impl Store {
     }
 
     fn set_paused(&self, family: ColumnFamilySpec, is_paused: bool) {
-        let mut paused = self.paused.lock().expect("no holder of this lock panics");
+        let mut paused = self.paused.lock();
         let has_changed = if is_paused { paused.insert(family) } else { paused.remove(&family) };
         if !has_changed {
             return;

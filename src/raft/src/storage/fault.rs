@@ -5,13 +5,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
 
+use raftq_common::sync::Mutex;
 use rocksdb::Options;
 
 use super::options::with_raw_option;
@@ -50,7 +48,7 @@ pub const BROKEN: &str = "a test has broken this disk";
 
 /// Sets or clears the fault for the journal in this directory, starting with its next write.
 pub fn set_disk_fault(journal: &Path, fault: Option<DiskFault>) {
-    let mut disks = FAULTY_DISKS.lock().expect("no holder of this lock panics");
+    let mut disks = FAULTY_DISKS.lock();
     match fault {
         Some(fault) => _ = disks.insert(journal.to_path_buf(), fault),
         None => _ = disks.remove(journal),
@@ -62,16 +60,16 @@ static DELAYED_WRITES: Mutex<BTreeMap<PathBuf, u64>> = Mutex::new(BTreeMap::new(
 
 /// Returns how many writes to the journal in this directory have waited out a [`DiskFault::Slow`].
 pub fn delayed_writes(journal: &Path) -> u64 {
-    DELAYED_WRITES.lock().expect("no holder of this lock panics").get(journal).copied().unwrap_or(0)
+    DELAYED_WRITES.lock().get(journal).copied().unwrap_or(0)
 }
 
 /// Applies the disk's fault, if any, to a write to `file`.
 pub(super) fn inject_fault(file: &Path) -> io::Result<()> {
     let journal = file.parent().unwrap_or(file);
-    let fault = FAULTY_DISKS.lock().expect("no holder of this lock panics").get(journal).copied();
+    let fault = FAULTY_DISKS.lock().get(journal).copied();
     if let Some(DiskFault::Slow(by)) = fault {
         std::thread::sleep(by);
-        *DELAYED_WRITES.lock().expect("no holder of this lock panics").entry(journal.to_path_buf()).or_default() += 1;
+        *DELAYED_WRITES.lock().entry(journal.to_path_buf()).or_default() += 1;
     }
     match fault {
         None | Some(DiskFault::Slow(_)) => Ok(()),
@@ -85,11 +83,11 @@ static LOSSY_DATA_DIRS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 /// Makes stores that are subsequently opened in this data directory end as in a crash. By default, RocksDB flushes a
 /// store when it is closed, and the journal writes a last frame.
 pub fn lose_unflushed_on_close(data_dir: &Path) {
-    LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics").insert(data_dir.to_path_buf());
+    LOSSY_DATA_DIRS.lock().insert(data_dir.to_path_buf());
 }
 
 pub(super) fn crashes_on_close(store: &Path) -> bool {
-    LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics").iter().any(|data_dir| store.starts_with(data_dir))
+    LOSSY_DATA_DIRS.lock().iter().any(|data_dir| store.starts_with(data_dir))
 }
 
 pub(super) fn apply_fault_options(store: &Path, options: Options) -> Options {

@@ -5,12 +5,12 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
     sync::{
-        Arc, LazyLock, Mutex,
+        Arc, LazyLock,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use raftq_common::os::disk::disk_space;
+use raftq_common::{os::disk::disk_space, sync::Mutex};
 use rocksdb::{ColumnFamily, DB, FlushOptions, Options, ReadOptions, WriteBatch, WriteOptions};
 
 use super::{

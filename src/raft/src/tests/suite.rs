@@ -1,11 +1,12 @@
 //! Runs openraft's own conformance tests on the log store and the state machine.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use openraft::{
     StorageError,
     testing::log::{StoreBuilder, Suite},
 };
+use raftq_common::sync::Mutex;
 use tempfile::TempDir;
 
 use crate::{

@@ -1,11 +1,8 @@
 //! Test support for dropping requests and responses between nodes.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
+use raftq_common::sync::Mutex;
 use raftq_types::codec::{self, Format};
 use tokio::time::timeout;
 
@@ -28,20 +25,16 @@ pub enum DropKind {
 /// Keyed by the receiver's disk ID and the sender's node ID.
 static DROP_RULES: Mutex<BTreeSet<(DiskId, u64, DropKind)>> = Mutex::new(BTreeSet::new());
 
-fn drop_rules() -> MutexGuard<'static, BTreeSet<(DiskId, u64, DropKind)>> {
-    DROP_RULES.lock().expect("no holder of this lock panics")
-}
-
 /// Sets which messages are dropped, per sender, for requests to the node with this disk.
 pub fn set_drop_rules(receiver: DiskId, losses: impl IntoIterator<Item = (u64, DropKind)>) {
-    let mut lost = drop_rules();
+    let mut lost = DROP_RULES.lock();
     lost.retain(|(disk, ..)| *disk != receiver);
     lost.extend(losses.into_iter().map(|(sender, kind)| (receiver, sender, kind)));
 }
 
 pub fn should_drop(head: &[u8], core: &NodeCore, kind: DropKind) -> bool {
     let head: Result<RpcHeader, _> = codec::decode(Format::PEER, head);
-    head.is_ok_and(|head| drop_rules().contains(&(core.identity().disk, head.envelope.from, kind)))
+    head.is_ok_and(|head| DROP_RULES.lock().contains(&(core.identity().disk, head.envelope.from, kind)))
 }
 
 /// Waits until the sender gives up or the link is restored. At that point, real TCP would deliver the buffered data or

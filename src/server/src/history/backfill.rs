@@ -9,7 +9,7 @@ use super::{History, HistoryPoint, HistoryRange, Series};
 impl History {
     /// Returns whether there is a gap that has not been requested from other nodes yet.
     pub fn has_gaps(&self, range: HistoryRange) -> bool {
-        self.lock().series(range).has_gaps()
+        self.inner.lock().series(range).has_gaps()
     }
 
     /// Fills the gaps from other nodes' responses.
@@ -17,7 +17,7 @@ impl History {
         if others.is_empty() {
             return;
         }
-        let mut history = self.lock();
+        let mut history = self.inner.lock();
         history.since = others.iter().filter_map(|other| other.since).chain(history.since).min();
         history.series(range).backfill(others.iter().flat_map(response_points));
     }

@@ -13,12 +13,12 @@ mod persist;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
 use raftq_api::HistoryResponse;
-use raftq_common::clock::Clock;
+use raftq_common::{clock::Clock, sync::Mutex};
 use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::{AppliedBatch, Consistency, Node};
 use raftq_types::{
@@ -145,7 +145,7 @@ impl History {
     }
 
     pub fn range(&self, range: HistoryRange) -> HistoryResponse {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         let since = inner.since;
         let series = inner.series(range);
         let mut response = HistoryResponse { since, step_ms: series.step_ms, ..HistoryResponse::default() };
@@ -162,11 +162,11 @@ impl History {
     }
 
     fn begin(&self, at: u64) {
-        self.lock().since.get_or_insert(at);
+        self.inner.lock().since.get_or_insert(at);
     }
 
     fn add(&self, point: HistoryPoint) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.hour.add(point);
         inner.day.add(point);
         inner.week.add(point);
@@ -179,14 +179,14 @@ impl History {
             if let Effect::Schedule { name, news: ScheduleEvent::Taken(taken), .. } = effect
                 && let SlotOutcome::Submitted(job) = taken.outcome
             {
-                self.lock().record_job(name, job);
+                self.inner.lock().record_job(name, job);
             }
         }
     }
 
     /// Returns a schedule's recent jobs, oldest first. `last` may have been triggered manually between two slots.
     pub fn recent_jobs(&self, schedule: &Arc<str>, last: Option<JobId>) -> Vec<JobId> {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         last.into_iter().for_each(|job| inner.record_job(schedule, job));
         inner.schedules.get(schedule).into_iter().flatten().copied().collect()
     }
@@ -194,18 +194,18 @@ impl History {
     /// Returns the queue's finished jobs per hour, extrapolated from the last few minutes. `ended` is the current
     /// total.
     pub fn finished_per_hour(&self, queue: &str, ended: u64, now: u64) -> Option<u64> {
-        let inner = self.lock();
+        let inner = self.inner.lock();
         let (since, before) = inner.ended.front()?;
         let time_ms = now.checked_sub(*since).filter(|time| *time >= MINUTE_MS)?;
         Some(ended.saturating_sub(before.get(queue).copied().unwrap_or(0)) * HOUR_MS / time_ms)
     }
 
     fn is_minute_over(&self, now: u64) -> bool {
-        self.lock().ended.back().is_none_or(|(at, _)| now >= at + MINUTE_MS)
+        self.inner.lock().ended.back().is_none_or(|(at, _)| now >= at + MINUTE_MS)
     }
 
     fn record_finished(&self, now: u64, ended: BTreeMap<Arc<str>, u64>) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         inner.ended.push_back((now, ended));
         if inner.ended.len() > RATE_MINUTES {
             inner.ended.pop_front();
@@ -214,7 +214,7 @@ impl History {
 
     /// Records each schedule's last job and drops deleted schedules. `known` must be sorted by name.
     fn sync_schedules(&self, known: &[(Arc<str>, Option<JobId>)]) {
-        let mut inner = self.lock();
+        let mut inner = self.inner.lock();
         for (name, last) in known {
             last.iter().for_each(|job| inner.record_job(name, *job));
         }
@@ -227,7 +227,7 @@ impl History {
     /// shutdown.
     async fn persist(&self, is_end: bool) {
         let file = {
-            let mut inner = self.lock();
+            let mut inner = self.inner.lock();
             let Some(last) = inner.hour.points.back().copied() else { return };
             let is_quiet = HistoryPoint { at: inner.written.at, ..last } == inner.written
                 && last.submitted + last.succeeded + last.failed == 0;
@@ -249,10 +249,6 @@ impl History {
         let data_dir = self.data_dir.clone();
         // `write` logs its own failures.
         drop(tokio::task::spawn_blocking(move || file.write(&data_dir)).await);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, HistoryState> {
-        self.inner.lock().expect("no holder of this lock panics")
     }
 }
 

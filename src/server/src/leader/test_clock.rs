@@ -9,11 +9,11 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
-use raftq_common::clock::Clock;
+use raftq_common::{clock::Clock, sync::Mutex};
 use raftq_core::{State, rows::WorkerRecord};
 use raftq_types::{
     command::{
@@ -57,7 +57,7 @@ impl TestClock {
     /// Requests a skip. The result arrives once everything that became due has happened.
     pub fn skip(&self, duration_ms: u64, key: Option<IdempotencyKey>) -> oneshot::Receiver<Result<(), Refusal>> {
         let (reply, result) = oneshot::channel();
-        self.lock().waiting.push_back(Skip { duration_ms, key, reply });
+        self.0.lock().waiting.push_back(Skip { duration_ms, key, reply });
         result
     }
 
@@ -77,13 +77,13 @@ impl TestClock {
     }
 
     fn next_skip(&self) -> Option<Skip> {
-        self.lock().waiting.pop_front()
+        self.0.lock().waiting.pop_front()
     }
 
     /// Moves the clock, unless the request is a retry.
     fn move_clock(&self, clock: &Clock, skip: &Skip) -> Result<(), Refusal> {
         let key = skip.key.as_ref().map(|key| (Arc::clone(&key.name), key.number, key.digest));
-        let performed = &mut self.lock().performed;
+        let performed = &mut self.0.lock().performed;
         if key.as_ref().is_some_and(|key| performed.contains(key)) {
             return Ok(());
         }
@@ -91,10 +91,6 @@ impl TestClock {
         clock.skip_ms(skip.duration_ms);
         performed.extend(key);
         Ok(())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, SkipQueue> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -1,9 +1,8 @@
 //! Counts the writes that the leader rejects because it cannot commit them fast enough.
 
-use std::{
-    sync::{Mutex, MutexGuard},
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
+
+use raftq_common::sync::Mutex;
 
 use super::PrometheusWriter;
 
@@ -21,21 +20,17 @@ struct Rejections {
 
 impl OverloadCounter {
     pub fn record_rejection(&self) {
-        let mut rejections = self.lock();
+        let mut rejections = self.0.lock();
         rejections.count += 1;
         rejections.last_at = Some(Instant::now());
     }
 
     pub fn is_shedding(&self) -> bool {
-        self.lock().last_at.is_some_and(|at| at.elapsed() < SHEDDING_DURATION)
+        self.0.lock().last_at.is_some_and(|at| at.elapsed() < SHEDDING_DURATION)
     }
 
     pub fn write(&self, text: &mut PrometheusWriter) {
         let help = "writes that this node rejected as busy because it was overloaded";
-        text.single("raftq_overload_rejections_total", "counter", help, self.lock().count as f64);
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Rejections> {
-        self.0.lock().expect("no holder of this lock panics")
+        text.single("raftq_overload_rejections_total", "counter", help, self.0.lock().count as f64);
     }
 }

@@ -6,11 +6,11 @@
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::Duration,
 };
 
-use raftq_common::clock::Clock;
+use raftq_common::{clock::Clock, sync::Mutex};
 use raftq_raft::AppliedBatch;
 use raftq_types::{
     applied::{Effect, ScheduleEvent},
@@ -126,13 +126,13 @@ impl EventLog {
     /// Sets the floor: entries up to `index` were applied before this node collected events. At index 0 nothing was
     /// missed.
     pub fn set_floor(&self, index: u64) {
-        self.lock().floor = if index == 0 { (0, 0) } else { (index, u32::MAX) };
+        self.ring.lock().floor = if index == 0 { (0, 0) } else { (index, u32::MAX) };
         self.newest.send_replace((index, u32::MAX));
     }
 
     /// Resets the statistics, so that entries that were replayed at startup do not count as new activity.
     pub fn reset_statistics(&self) {
-        let mut ring = self.lock();
+        let mut ring = self.ring.lock();
         ring.rate_buckets.clear();
         ring.failures = 0;
     }
@@ -144,11 +144,11 @@ impl EventLog {
 
     /// Records that batches were missed.
     pub fn record_gap(&self) {
-        self.lock().has_gap = true;
+        self.ring.lock().has_gap = true;
     }
 
     pub fn add(&self, batch: &AppliedBatch) {
-        let mut ring = self.lock();
+        let mut ring = self.ring.lock();
 
         // A stream must not resume across missing events, so every earlier position becomes too old.
         if ring.has_gap || batch.skipped {
@@ -189,7 +189,7 @@ impl EventLog {
 
     /// At most `max` events after `position`.
     pub fn read_after(&self, position: EventPosition, max: usize) -> Result<Vec<Event>, PositionTooOld> {
-        let ring = self.lock();
+        let ring = self.ring.lock();
         if position < ring.floor {
             return Err(PositionTooOld { oldest: ring.floor });
         }
@@ -199,7 +199,7 @@ impl EventLog {
     }
 
     pub fn rates(&self) -> Rates {
-        let ring = self.lock();
+        let ring = self.ring.lock();
         let now = ring.started_at.elapsed().as_secs();
         let recent = ring.rate_buckets.iter().filter(|second| second.number + RATE_SECONDS as u64 >= now);
         let (posted, ended) =
@@ -211,20 +211,16 @@ impl EventLog {
 
     /// Returns how long the node has been counting events.
     pub fn measured_duration(&self) -> Duration {
-        self.lock().started_at.elapsed()
+        self.ring.lock().started_at.elapsed()
     }
 
     /// Returns how many jobs failed since the node started.
     pub fn failed_job_count(&self) -> u64 {
-        self.lock().failures
+        self.ring.lock().failures
     }
 
     pub fn failure_counters(&self) -> FailureCounters {
-        self.lock().losses.clone()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, EventRing> {
-        self.ring.lock().expect("no holder of this lock panics")
+        self.ring.lock().losses.clone()
     }
 }
 

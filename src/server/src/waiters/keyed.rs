@@ -2,9 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
 };
 
+use raftq_common::sync::Mutex;
 use tokio::sync::Notify;
 
 pub struct KeyedWaiters<K> {
@@ -48,7 +49,7 @@ impl<K: Clone + Ord> KeyedWaiters<K> {
     /// Registers a waiter that a change to any of these keys wakes.
     pub fn register_all(&self, keys: Vec<K>) -> KeyedWaiter<'_, K> {
         let inbox = Arc::new(Inbox { changed: Notify::new(), keys: Mutex::default() });
-        let mut registry = self.lock();
+        let mut registry = self.registry.lock();
         registry.last_number += 1;
         registry.count += 1;
         let number = registry.last_number;
@@ -59,32 +60,24 @@ impl<K: Clone + Ord> KeyedWaiters<K> {
     }
 
     pub fn wake(&self, key: &K) {
-        let registry = self.lock();
+        let registry = self.registry.lock();
         registry.waiters.range((key.clone(), 0)..=(key.clone(), u64::MAX)).for_each(|(_, inbox)| inbox.deliver(key));
     }
 
     pub fn wake_all(&self) {
-        self.lock().waiters.iter().for_each(|((key, _), inbox)| inbox.deliver(key));
+        self.registry.lock().waiters.iter().for_each(|((key, _), inbox)| inbox.deliver(key));
     }
 
     /// How many requests wait now.
     pub fn count(&self) -> usize {
-        self.lock().count
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Registry<K>> {
-        self.registry.lock().expect("no holder of this lock panics")
+        self.registry.lock().count
     }
 }
 
 impl<K: Clone + Ord> Inbox<K> {
     fn deliver(&self, key: &K) {
-        self.lock().insert(key.clone());
+        self.keys.lock().insert(key.clone());
         self.changed.notify_waiters();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeSet<K>> {
-        self.keys.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -99,13 +92,13 @@ impl<K: Clone + Ord> KeyedWaiter<'_, K> {
 
     /// Returns the keys that have changed since the registration, or since the last call.
     pub fn take_changed(&self) -> BTreeSet<K> {
-        std::mem::take(&mut *self.inbox.lock())
+        std::mem::take(&mut *self.inbox.keys.lock())
     }
 }
 
 impl<K: Clone + Ord> Drop for KeyedWaiter<'_, K> {
     fn drop(&mut self) {
-        let mut registry = self.waiters.lock();
+        let mut registry = self.waiters.registry.lock();
         registry.count -= 1;
         for key in self.keys.drain(..) {
             registry.waiters.remove(&(key, self.number));

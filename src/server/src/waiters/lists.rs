@@ -3,12 +3,9 @@
 //! Each request watches one property that all of its matches have, so unrelated jobs do not wake it. An effect names a
 //! job's queue and status. The other properties are in rows, which one task reads for all requests.
 
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use raftq_common::sync::Mutex;
 use raftq_core::rows::{
     RowReader, TypedRows,
     batches::{GroupChange, read_memberships},
@@ -88,7 +85,7 @@ impl ListWaiters {
     }
 
     fn add_unread(&self, jobs: Vec<JobId>) {
-        let mut unread = self.unread();
+        let mut unread = self.unread.lock();
         unread.extend(jobs);
         if unread.len() > UNREAD_JOBS_MAX {
             unread.clear();
@@ -101,17 +98,13 @@ impl ListWaiters {
     pub(super) async fn read_changed_jobs(&self, node: &Node) {
         loop {
             self.has_unread.notified().await;
-            let jobs = std::mem::take(&mut *self.unread());
+            let jobs = std::mem::take(&mut *self.unread.lock());
             match read_keys(node, jobs).await {
                 Some(keys) => keys.iter().for_each(|key| self.by_rows.wake(key)),
                 None => self.by_rows.wake_all(),
             }
             tokio::time::sleep(READ_INTERVAL).await;
         }
-    }
-
-    fn unread(&self) -> MutexGuard<'_, BTreeSet<JobId>> {
-        self.unread.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -24,8 +24,7 @@ mod signal_wait;
 mod steps;
 mod undo;
 
-use std::sync::{Mutex, MutexGuard};
-
+use raftq_common::sync::Mutex;
 use tokio::{sync::Notify, time::sleep_until};
 
 use self::run::{Demand, Run, SlotState};
@@ -66,7 +65,7 @@ impl Workflow {
 
     /// Changes the run, and tells the worker's thread what the run needs now.
     pub fn change<T>(&self, edit: impl FnOnce(&mut Run) -> T) -> T {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         let result = edit(&mut state.run);
         let demand = state.run.demand();
         let has_changed = std::mem::replace(&mut state.demand, demand) != demand;
@@ -78,7 +77,7 @@ impl Workflow {
     }
 
     pub fn inspect<T>(&self, read: impl FnOnce(&Run) -> T) -> T {
-        read(&self.lock().run)
+        read(&self.state.lock().run)
     }
 
     /// Completes when the run needs anything from the worker's thread.
@@ -139,10 +138,6 @@ impl Workflow {
     }
 
     fn demand(&self) -> Demand {
-        self.lock().demand
-    }
-
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no holder of this lock panics")
+        self.state.lock().demand
     }
 }

@@ -4,13 +4,14 @@ use std::{
     future::{pending, poll_fn},
     panic::AssertUnwindSafe,
     pin::pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
     time::{Duration, Instant},
 };
 
 use futures::FutureExt;
 use raftq_api::{StepSpec, StepType};
+use raftq_common::sync::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
 
@@ -229,7 +230,7 @@ impl<'a> Step<'a> {
             return Ok(());
         }
 
-        let undo = self.undo.lock().expect("no holder of this lock panics").take();
+        let undo = self.undo.lock().take();
         let call = StepCall { shape, retries: self.options.retries, has_undo: undo.is_some() };
         workflow.change(|run| run.admit(name, &call, task.interrupt()))?;
         if workflow.inspect(Run::has_ended) || (call.shape.step_type == StepType::Children && call.shape.children == 0)

@@ -3,11 +3,12 @@
 use std::{
     mem,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll},
 };
 
 use futures::future::BoxFuture;
+use raftq_common::sync::Mutex;
 
 use super::{driver::drive, history::StepOutput, steps::Step};
 use crate::{Failure, Task};
@@ -42,7 +43,7 @@ impl<T: 'static, F> StepFuture<T, F> {
             let started = output.map(decode).transpose().map(code);
             Box::pin(async move { started.map_err(Failure::permanent)?.await })
         });
-        *self.undo.lock().expect("no holder of this lock panics") = Some(undo);
+        *self.undo.lock() = Some(undo);
         self
     }
 }

@@ -7,12 +7,9 @@
 
 mod turns;
 
-use std::{
-    collections::VecDeque,
-    sync::{Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{collections::VecDeque, time::Duration};
 
+use raftq_common::sync::Mutex;
 use raftq_types::command::CommandRequest;
 use tokio::{sync::Notify, time::Instant};
 
@@ -85,7 +82,7 @@ impl ProposalQueue {
     /// # Errors
     /// [`ProposeError::Busy`] if the lane is overloaded, and [`ProposeError::NotLeader`] if the node is stopping.
     pub fn push(&self, lane: Lane, proposal: Proposal) -> Result<(), ProposeError> {
-        let mut lanes = self.lock();
+        let mut lanes = self.lanes.lock();
         if lanes.is_closed {
             return Err(ProposeError::NotLeader { leader: None });
         }
@@ -133,7 +130,7 @@ impl ProposalQueue {
             return;
         }
 
-        let mut lanes = self.lock();
+        let mut lanes = self.lanes.lock();
         if lanes.is_closed {
             return;
         }
@@ -152,17 +149,17 @@ impl ProposalQueue {
 
     /// Whether a submission of this user would be rejected now.
     pub fn is_overloaded_for(&self, user: &str) -> bool {
-        self.lock().is_overloaded_for(user)
+        self.lanes.lock().is_overloaded_for(user)
     }
 
     /// Whether the waiting submissions need more than one entry.
     pub fn has_backlog(&self) -> bool {
-        self.lock().has_backlog()
+        self.lanes.lock().has_backlog()
     }
 
     /// Returns once a request is waiting. Only the proposer may call this.
     pub async fn wait_for_request(&self) {
-        while self.lock().is_empty() {
+        while self.lanes.lock().is_empty() {
             self.arrival.notified().await;
         }
     }
@@ -178,7 +175,7 @@ impl ProposalQueue {
 
     /// Records that the last entry is about to answer its callers.
     pub fn end_entry(&self) {
-        self.lock().group_commit.end_entry(Instant::now());
+        self.lanes.lock().group_commit.end_entry(Instant::now());
     }
 
     /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
@@ -186,7 +183,7 @@ impl ProposalQueue {
     /// All requests of an entry are answered together, so their order delays none of them. Submissions come first, so
     /// that every claim in the entry can take their jobs, starting with the claims that were already waiting.
     pub fn take_entry(&self) -> Vec<Proposal> {
-        let mut lanes = self.lock();
+        let mut lanes = self.lanes.lock();
         lanes.group_commit.begin_entry(Instant::now());
 
         let mut entry = Vec::new();
@@ -205,7 +202,7 @@ impl ProposalQueue {
 
     /// Takes all requests.
     pub fn take_all(&self) -> impl Iterator<Item = Proposal> + use<> {
-        let mut lanes = self.lock();
+        let mut lanes = self.lanes.lock();
         lanes.drain_rate = None;
         lanes.group_commit = GroupCommit::default();
         let control = std::mem::take(&mut lanes.control);
@@ -214,16 +211,12 @@ impl ProposalQueue {
 
     /// Drops the waiting requests and rejects further ones.
     pub fn close(&self) {
-        self.lock().is_closed = true;
+        self.lanes.lock().is_closed = true;
         drop(self.take_all());
     }
 
     fn group_deadline(&self) -> Option<Instant> {
-        self.lock().group_commit.deadline(Instant::now())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Lanes> {
-        self.lanes.lock().expect("no holder of this lock panics")
+        self.lanes.lock().group_commit.deadline(Instant::now())
     }
 }
 

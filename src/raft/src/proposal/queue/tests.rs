@@ -131,7 +131,7 @@ async fn overload_keeps_the_cluster_busy_and_the_delay_bounded() {
                 assert!(matches!(result, Ok(()) | Err(ProposeError::Busy)));
             }
             callers.push(Lane::Control, "renewal", 100).unwrap();
-            longest_backlog = longest_backlog.max(callers.queue.lock().submissions.count());
+            longest_backlog = longest_backlog.max(callers.queue.lanes.lock().submissions.count());
             assert_eq!(callers.next_entry(), ["submission", "renewal"]);
             advance(Duration::from_millis(100)).await;
         }
@@ -205,7 +205,7 @@ async fn flood_under_many_user_names_keeps_the_delay_bounded() {
             advance(Duration::from_millis(100)).await;
         }
     }
-    let waiting = callers.queue.lock().submissions.count();
+    let waiting = callers.queue.lanes.lock().submissions.count();
     assert!((25..=35).contains(&waiting), "{waiting} submissions wait");
 }
 

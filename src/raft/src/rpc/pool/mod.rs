@@ -13,7 +13,7 @@ use std::{
     fmt::Display,
     io,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -21,7 +21,10 @@ use std::{
 
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream};
-use raftq_common::tls::{PeerStream, TlsPort};
+use raftq_common::{
+    sync::Mutex,
+    tls::{PeerStream, TlsPort},
+};
 use raftq_types::codec::{self, Format};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{runtime::Handle, time::timeout};
@@ -134,7 +137,7 @@ impl PeerPool {
         let borrows = !matches!(purpose, ConnectionKind::Service | ConnectionKind::Snapshot);
         let spare = borrows.then(|| self.link(address, ConnectionKind::Service));
 
-        let mut links = self.links.lock().expect("no holder of this lock panics");
+        let mut links = self.links.lock();
         let new = || PeerLink {
             address: address.to_owned(),
             purpose,
@@ -151,17 +154,17 @@ impl PeerPool {
 
     /// Sends requests for this disk to another address, until connecting to that address fails.
     pub fn override_address(&self, disk: DiskId, to: &str) {
-        self.moved.lock().expect("no holder of this lock panics").insert(disk, to.to_owned());
+        self.moved.lock().insert(disk, to.to_owned());
     }
 
     /// The member's new address, if it has moved from the address in the membership.
     pub fn address_override(&self, disk: DiskId) -> Option<String> {
-        self.moved.lock().expect("no holder of this lock panics").get(&disk).cloned()
+        self.moved.lock().get(&disk).cloned()
     }
 
     /// Drops all connections that no caller is using.
     pub fn close(&self) {
-        let links = std::mem::take(&mut *self.links.lock().expect("no holder of this lock panics"));
+        let links = std::mem::take(&mut *self.links.lock());
         for link in links.values() {
             link.close_unused();
         }
@@ -274,7 +277,7 @@ impl PeerLink {
             }
         }));
 
-        let mut abandoned = self.abandoned.lock().expect("no holder of this lock panics");
+        let mut abandoned = self.abandoned.lock();
         abandoned.retain(|task| !task.is_finished());
         if abandoned.len() == ABANDONED_MAX {
             abandoned.pop_front();
@@ -283,7 +286,7 @@ impl PeerLink {
     }
 
     fn close_unused(&self) {
-        self.abandoned.lock().expect("no holder of this lock panics").clear();
+        self.abandoned.lock().clear();
         self.clear_idle();
     }
 
@@ -334,13 +337,13 @@ impl PeerLink {
     }
 
     async fn connect(&self, disk: Option<DiskId>) -> io::Result<PeerStream> {
-        let moved = |disk| self.moved.lock().expect("no holder of this lock panics").get(&disk).cloned();
+        let moved = |disk| self.moved.lock().get(&disk).cloned();
         let Some((disk, address)) = disk.and_then(|disk| Some((disk, moved(disk)?))) else {
             return self.port.connect_peer(&self.address).await;
         };
         let connected = self.port.connect_peer(&address).await;
         if connected.is_err() {
-            self.moved.lock().expect("no holder of this lock panics").remove(&disk);
+            self.moved.lock().remove(&disk);
         }
         connected
     }
@@ -363,12 +366,12 @@ impl PeerLink {
     }
 
     fn take_idle(&self) -> Option<FramedConnection> {
-        self.idle.lock().expect("no holder of this lock panics").pop()
+        self.idle.lock().pop()
     }
 
     fn release_connection(&self, mut connection: FramedConnection) {
         connection.shrink_buffers();
-        let mut idle = self.idle.lock().expect("no holder of this lock panics");
+        let mut idle = self.idle.lock();
         if idle.len() < IDLE_MAX {
             idle.push(connection);
         }
@@ -377,7 +380,7 @@ impl PeerLink {
     /// Drops the idle connections after a failure. They may be broken too, because a machine that loses power does not
     /// close its connections.
     fn clear_idle(&self) {
-        self.idle.lock().expect("no holder of this lock panics").clear();
+        self.idle.lock().clear();
     }
 
     fn handle_io_error(&self, error: &io::Error) -> CallError {

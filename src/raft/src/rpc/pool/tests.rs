@@ -33,7 +33,7 @@ fn number(number: u64) -> Bytes {
 
 async fn wait_for_idle_connection(line: &PeerLink) {
     let is_idle = async {
-        while line.idle.lock().expect("no holder of this lock panics").is_empty() {
+        while line.idle.lock().is_empty() {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     };

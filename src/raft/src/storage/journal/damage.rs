@@ -15,7 +15,7 @@ use super::{
 /// which that many bytes reached the disk.
 pub fn lose_power(journal: &Path, torn_bytes: usize) {
     let journal = Journal::open(journal).expect("the journal opens");
-    let position = journal.position.lock().expect("no holder of this lock panics");
+    let position = journal.position.lock();
     let segment = position.segment.as_ref().expect("the journal was written");
     let mut next = Frame::default();
     next.record(journal.index().next(), |bytes| bytes.resize(bytes.len() + torn_bytes, 0xa5));
@@ -35,7 +35,7 @@ impl LastFrameByte {
     /// `position` wraps around at the end of the frame.
     pub fn find(journal: &Path, position: u64) -> Self {
         let journal = Journal::open(journal).expect("the journal opens");
-        let end = journal.position.lock().expect("no holder of this lock panics");
+        let end = journal.position.lock();
         let file = end.segment.as_ref().expect("the journal was written").path().to_owned();
         Self { file, offset: end.last_frame_offset + position % (end.offset - end.last_frame_offset) }
     }

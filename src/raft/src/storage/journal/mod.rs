@@ -37,7 +37,7 @@ use std::{
     fs::{self, File},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{Arc, MutexGuard},
 };
 
 pub use self::frame::{Frame, MetadataKey};
@@ -49,7 +49,7 @@ use self::{
     tail::Tail,
 };
 use super::error::StorageError;
-use raftq_common::os::disk::usable_disk_space;
+use raftq_common::{os::disk::usable_disk_space, sync::Mutex};
 
 /// A new file is started when a frame would grow the current file beyond this size. A larger frame gets a dedicated
 /// file. Tests use a small limit so that every node reuses files.
@@ -185,7 +185,7 @@ impl Journal {
     /// A file was deleted, replaced or truncated.
     pub fn verify_files(&self) -> Result<(), StorageError> {
         // The lock keeps the journal from removing a spare file during the check.
-        let position = self.position.lock().expect("no holder of this lock panics");
+        let position = self.position.lock();
         position.files.iter().try_for_each(|segment| segment.verify_file())
     }
 
@@ -194,7 +194,7 @@ impl Journal {
         &self,
         write: impl FnOnce(&mut WritePosition) -> Result<(), StorageError>,
     ) -> Result<(), StorageError> {
-        let mut position = self.position.lock().expect("no holder of this lock panics");
+        let mut position = self.position.lock();
         if let Some(reason) = &position.failure {
             return Err(StorageError::Io { path: self.path.clone(), reason: reason.clone() });
         }
@@ -226,12 +226,8 @@ impl Journal {
     }
 
     fn index(&self) -> MutexGuard<'_, JournalIndex> {
-        lock(&self.index)
+        self.index.lock()
     }
-}
-
-fn lock(index: &Mutex<JournalIndex>) -> MutexGuard<'_, JournalIndex> {
-    index.lock().expect("no holder of this lock panics")
 }
 
 /// The records of the frame at `location`. If a number occurs twice, the later record wins.
@@ -298,7 +294,7 @@ impl WritePosition {
 
     fn write(&mut self, frame: Frame, path: &Path, index: &Mutex<JournalIndex>) -> Result<(), StorageError> {
         if self.segment.is_none() || self.offset + frame.len() as u64 > SEGMENT_BYTES {
-            let first_frame = initial_frame(&lock(index));
+            let first_frame = initial_frame(&index.lock());
             self.begin_segment(path, first_frame)?;
         }
 
@@ -309,7 +305,7 @@ impl WritePosition {
         // reason, a file becomes free only once its release is durable.
         let segment = self.segment.as_ref().expect("every journal that is written has a current file");
         let changes = frame.changes().expect("a frame that was just sealed can be read");
-        lock(index).apply_frame(segment, offset, &changes);
+        index.lock().apply_frame(segment, offset, &changes);
         if changes.iter().any(|change| matches!(change, FrameChange::Release(_))) {
             self.remove_surplus(path).map_err(|error| StorageError::from_io(path, &error))?;
         }

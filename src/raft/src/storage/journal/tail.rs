@@ -3,10 +3,9 @@
 //! The tail has its own lock, which is never held during a sync. Updating the unsynced note therefore does not wait for
 //! the disk.
 
-use std::{
-    io,
-    sync::{Arc, Mutex, MutexGuard},
-};
+use std::{io, sync::Arc};
+
+use raftq_common::sync::Mutex;
 
 use super::{
     frame::{Frame, FrameHeader, MetadataKey, SealedFrame},
@@ -42,7 +41,7 @@ impl Tail {
         header: FrameHeader,
     ) -> io::Result<SealedFrame> {
         // The frame overwrites the marker. The lock keeps `set_note` from writing a marker over the frame in turn.
-        let mut tail = self.lock();
+        let mut tail = self.0.lock();
         let note = tail.marker.note.clone();
         if let Some((key, value)) = &note {
             frame.set_metadata(*key, value);
@@ -60,7 +59,7 @@ impl Tail {
         segment.sync()?;
 
         // Once this marker is written, replay treats damage to the frame as corruption instead of a torn write.
-        let mut tail = self.lock();
+        let mut tail = self.0.lock();
         tail.marker.synced_frames = number + 1;
         tail.synced_note = note;
         tail.write_marker()?;
@@ -69,7 +68,7 @@ impl Tail {
 
     pub fn set_note(&self, key: MetadataKey, value: Vec<u8>) -> io::Result<()> {
         let note = Some((key, value));
-        let mut tail = self.lock();
+        let mut tail = self.0.lock();
         if tail.marker.note == note {
             return Ok(());
         }
@@ -78,12 +77,8 @@ impl Tail {
     }
 
     pub fn is_note_synced(&self) -> bool {
-        let tail = self.lock();
+        let tail = self.0.lock();
         tail.marker.note == tail.synced_note
-    }
-
-    fn lock(&self) -> MutexGuard<'_, TailState> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 

@@ -21,12 +21,9 @@ mod recent;
 mod record;
 mod restore;
 
-use std::{
-    path::Path,
-    sync::{Arc, Mutex, MutexGuard},
-    time::Duration,
-};
+use std::{path::Path, sync::Arc, time::Duration};
 
+use raftq_common::sync::Mutex;
 use raftq_raft::{AppliedBatch, Consistency, Node, StateView};
 use raftq_types::ids::JobId;
 use tokio::{
@@ -121,7 +118,7 @@ impl ActivityRecorder {
     }
 
     fn push(&self, item: InboxItem) {
-        let mut inbox = self.inbox();
+        let mut inbox = self.inbox.lock();
         if inbox.len() >= INBOX_MAX {
             *inbox = vec![InboxItem::Gap];
         }
@@ -130,12 +127,8 @@ impl ActivityRecorder {
         self.arrival.notify_one();
     }
 
-    fn inbox(&self) -> MutexGuard<'_, Vec<InboxItem>> {
-        self.inbox.lock().expect("no holder of this lock panics")
-    }
-
     async fn count_inbox(self: &Arc<Self>, node: &Node) {
-        if self.inbox().is_empty() {
+        if self.inbox.lock().is_empty() {
             return;
         }
         // A local view fails only if the node is stopping.
@@ -151,7 +144,7 @@ impl ActivityRecorder {
 
     fn count_blocking(&self, view: &StateView, cluster: Option<u128>, now: u64) {
         let mut record = self.record.blocking_lock();
-        let items = std::mem::take(&mut *self.inbox());
+        let items = std::mem::take(&mut *self.inbox.lock());
         let (rows, last_job) =
             view.with_state(|reading| (Arc::clone(reading.rows()), reading.state().counters().last_job));
 

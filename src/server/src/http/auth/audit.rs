@@ -4,7 +4,7 @@
 //! Audit lines never contain a secret, a body, an environment or an argument. They include the request path without the
 //! query string, and the response fields listed in [`AUDITED_FIELDS`].
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use axum::{
     body::Body,
@@ -15,6 +15,7 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
+use raftq_common::sync::Mutex;
 use raftq_types::refusal::Refusal;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -177,7 +178,7 @@ impl DenialRateLimiter {
     /// Counts a denial and returns whether to log it.
     fn should_log(&self, now: Instant) -> bool {
         self.roll_window(now);
-        let mut second = self.0.lock().expect("no holder of this lock panics");
+        let mut second = self.0.lock();
         second.started_at.get_or_insert(now);
         let is_allowed = second.logged < DENIALS_PER_SECOND_MAX;
         if is_allowed {
@@ -190,7 +191,7 @@ impl DenialRateLimiter {
 
     /// Closes the one-second window if it has elapsed, and logs the number of suppressed denials.
     pub fn roll_window(&self, now: Instant) {
-        let mut second = self.0.lock().expect("no holder of this lock panics");
+        let mut second = self.0.lock();
         if second.started_at.is_none_or(|started_at| now.saturating_duration_since(started_at).as_secs() == 0) {
             return;
         }

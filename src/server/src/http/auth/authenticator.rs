@@ -2,14 +2,14 @@
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, RwLock},
+    sync::{Arc, RwLock},
 };
 
 use raftq_api::{
     DenialView, ErrorBody,
     endpoints::{self, Endpoint},
 };
-use raftq_common::{clock::Clock, tls::format_date, token::Secret};
+use raftq_common::{clock::Clock, sync::Mutex, tls::format_date, token::Secret};
 use raftq_core::{AccessState, State};
 use raftq_raft::{Consistency, Node};
 use raftq_types::{
@@ -189,7 +189,7 @@ impl Authenticator {
         check_permission(token, permission)?;
 
         let id: TokenId = secret.id().into();
-        self.last_used.lock().expect("no holder of this lock panics").insert(Arc::clone(&id), now);
+        self.last_used.lock().insert(Arc::clone(&id), now);
 
         // Join tokens are meant to expire, and joined workers renew their own tokens.
         let expires_at = token.expires_at.filter(|_| token.purpose == TokenPurpose::General);
@@ -284,7 +284,7 @@ impl Authenticator {
     }
 
     pub fn last_used(&self, id: &str) -> Option<WallMs> {
-        self.last_used.lock().expect("no holder of this lock panics").get(id).copied()
+        self.last_used.lock().get(id).copied()
     }
 }
 

@@ -1,9 +1,10 @@
 //! A report of the requests that were denied, or would be denied if tokens were required. `GET /v1/auth` shows the
 //! report, so that an operator knows when requiring tokens is safe.
 
-use std::{collections::BTreeMap, sync::Mutex};
+use std::collections::BTreeMap;
 
 use raftq_api::{DenialCountView, DenialView, DeniedRequestView};
+use raftq_common::sync::Mutex;
 use raftq_types::{access::TokenId, ids::WallMs};
 
 /// Bounds memory use, because clients control the user names and paths.
@@ -32,7 +33,7 @@ pub struct DenialLog(Mutex<BTreeMap<DenialKey, DenialCountView>>);
 
 impl DenialLog {
     pub fn record(&self, refused: DenialKey, now: WallMs) {
-        let mut entries = self.0.lock().expect("no holder of this lock panics");
+        let mut entries = self.0.lock();
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(&refused) {
             return;
         }
@@ -41,11 +42,11 @@ impl DenialLog {
     }
 
     pub fn entries(&self) -> Vec<DenialView> {
-        let entries = self.0.lock().expect("no holder of this lock panics");
+        let entries = self.0.lock();
         entries.iter().map(|(refused, times)| DenialView { request: refused.clone().into(), times: *times }).collect()
     }
 
     pub fn clear(&self) {
-        self.0.lock().expect("no holder of this lock panics").clear();
+        self.0.lock().clear();
     }
 }

@@ -10,13 +10,16 @@ use std::{
     fmt,
     net::{IpAddr, SocketAddr},
     sync::{
-        Arc, Mutex, MutexGuard, OnceLock,
+        Arc, OnceLock,
         atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::Duration,
 };
 
-use raftq_common::net::{ConnectionPermit, local_users::LocalRejection};
+use raftq_common::{
+    net::{ConnectionPermit, local_users::LocalRejection},
+    sync::Mutex,
+};
 use tokio::{task::AbortHandle, time::Instant};
 
 /// The maximum number of concurrent unauthenticated connections. A new connection evicts the oldest connection. A
@@ -267,7 +270,7 @@ struct AnonymousConnection {
 
 impl AnonymousLimiter {
     fn register(&self, now: Instant) -> u64 {
-        let mut connections = self.lock();
+        let mut connections = self.0.lock();
         if connections.open.len() >= CONNECTIONS_MAX
             && let Some((_, AnonymousConnection { task: Some(task), .. })) = connections.open.pop_first()
         {
@@ -281,7 +284,7 @@ impl AnonymousLimiter {
     }
 
     fn register_task(&self, number: u64, task: AbortHandle) {
-        match self.lock().open.get_mut(&number) {
+        match self.0.lock().open.get_mut(&number) {
             Some(connection) => connection.task = Some(task),
             // Newer connections have already evicted this connection.
             None => task.abort(),
@@ -289,28 +292,24 @@ impl AnonymousLimiter {
     }
 
     fn record_request(&self, number: u64, now: Instant) {
-        if let Some(connection) = self.lock().open.get_mut(&number) {
+        if let Some(connection) = self.0.lock().open.get_mut(&number) {
             connection.active_at = now;
         }
     }
 
     fn unregister(&self, number: u64) {
-        self.lock().open.remove(&number);
+        self.0.lock().open.remove(&number);
     }
 
     /// Closes the connections that have timed out.
     pub fn close_expired(&self, now: Instant) {
-        self.lock().open.retain(|_, connection| {
+        self.0.lock().open.retain(|_, connection| {
             let has_expired = now.saturating_duration_since(connection.active_at) >= TIMEOUT;
             if let Some(task) = connection.task.as_ref().filter(|_| has_expired) {
                 task.abort();
             }
             !has_expired || connection.task.is_none()
         });
-    }
-
-    fn lock(&self) -> MutexGuard<'_, AnonymousConnections> {
-        self.0.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -350,7 +349,7 @@ mod tests {
         assert!(!authenticated.is_anonymous());
 
         drop(others);
-        assert_eq!(limiter.lock().open.len(), 1, "those who go leave no trace");
+        assert_eq!(limiter.0.lock().open.len(), 1, "those who go leave no trace");
     }
 
     #[tokio::test]

@@ -4,11 +4,11 @@ use std::{
     future::poll_fn,
     io::{self, IoSlice},
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
-use raftq_common::tls::MaybeTlsStream;
+use raftq_common::{sync::Mutex, tls::MaybeTlsStream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::client_connection::ClientConnection;
@@ -40,11 +40,7 @@ impl Http1Stream {
 
     /// Completes when the client has closed its sending side. Unread pipelined requests hide the end of the stream.
     pub async fn read_closed(&self) {
-        poll_fn(|context| self.lock().poll_end(context)).await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, PeekableStream> {
-        self.0.stream.lock().expect("no holder of this lock panics")
+        poll_fn(|context| self.0.stream.lock().poll_end(context)).await;
     }
 }
 
@@ -79,14 +75,14 @@ impl PeekableStream {
 
 impl AsyncRead for Http1Stream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some(budget) = self.0.client.read_budget() else { return self.lock().poll_read(context, buffer) };
+        let Some(budget) = self.0.client.read_budget() else { return self.0.stream.lock().poll_read(context, buffer) };
         if budget == 0 {
             return Poll::Ready(Err(io::Error::other("the head of an unauthenticated request is too large")));
         }
 
         let limit = budget.min(ANONYMOUS_READ_BYTES_MAX).min(buffer.remaining());
         let mut limited = ReadBuf::new(buffer.initialize_unfilled_to(limit));
-        ready!(self.lock().poll_read(context, &mut limited))?;
+        ready!(self.0.stream.lock().poll_read(context, &mut limited))?;
 
         let bytes = limited.filled().len();
         buffer.advance(bytes);
@@ -97,7 +93,7 @@ impl AsyncRead for Http1Stream {
 
 impl AsyncWrite for Http1Stream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.lock().stream).poll_write(context, bytes)
+        Pin::new(&mut self.0.stream.lock().stream).poll_write(context, bytes)
     }
 
     fn poll_write_vectored(
@@ -105,7 +101,7 @@ impl AsyncWrite for Http1Stream {
         context: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.lock().stream).poll_write_vectored(context, slices)
+        Pin::new(&mut self.0.stream.lock().stream).poll_write_vectored(context, slices)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -113,13 +109,13 @@ impl AsyncWrite for Http1Stream {
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        ready!(Pin::new(&mut self.lock().stream).poll_flush(context))?;
+        ready!(Pin::new(&mut self.0.stream.lock().stream).poll_flush(context))?;
         // hyper flushes the stream only after it has written its entire buffer.
         self.0.client.record_flush();
         Poll::Ready(Ok(()))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.lock().stream).poll_shutdown(context)
+        Pin::new(&mut self.0.stream.lock().stream).poll_shutdown(context)
     }
 }

@@ -1,11 +1,9 @@
 //! The latest output of commands that run on remote workers. The output arrives with touches. Only the leader stores
 //! the output, and only briefly.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::{Mutex, MutexGuard},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
+use raftq_common::sync::Mutex;
 use raftq_types::ids::{JobId, LeaseId};
 
 use super::local_pool::{LiveOutput, LiveText};
@@ -36,7 +34,7 @@ impl LiveOutputCache {
     pub fn put(&self, job: JobId, lease: LeaseId, output: LiveOutput) {
         let LiveOutput { stdout, stderr, ram_mb } = output;
         let output = LiveOutput { stdout: truncate_to_tail(stdout), stderr: truncate_to_tail(stderr), ram_mb };
-        let mut cache = self.lock();
+        let mut cache = self.cache.lock();
         cache.by_lease.insert(lease, (job, output));
         cache.by_job.insert((job, lease));
 
@@ -48,12 +46,12 @@ impl LiveOutputCache {
     }
 
     pub fn get(&self, lease: LeaseId) -> Option<LiveOutput> {
-        self.lock().by_lease.get(&lease).map(|(_, output)| output.clone())
+        self.cache.lock().by_lease.get(&lease).map(|(_, output)| output.clone())
     }
 
     /// Marks the job's command as finished.
     pub fn mark_finished(&self, job: JobId) {
-        let mut cache = self.lock();
+        let mut cache = self.cache.lock();
         let CacheState { by_job, ended, .. } = &mut *cache;
         ended.extend(by_job.range((job, LeaseId(0))..=(job, LeaseId(u64::MAX))).map(|(_, lease)| *lease));
 
@@ -65,11 +63,7 @@ impl LiveOutputCache {
     }
 
     pub fn clear(&self) {
-        *self.lock() = CacheState::default();
-    }
-
-    fn lock(&self) -> MutexGuard<'_, CacheState> {
-        self.cache.lock().expect("no holder of this lock panics")
+        *self.cache.lock() = CacheState::default();
     }
 }
 

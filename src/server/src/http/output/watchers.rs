@@ -7,14 +7,14 @@ use std::{
     collections::BTreeMap,
     pin::pin,
     sync::{
-        Arc, Mutex, Weak,
+        Arc, Weak,
         atomic::{AtomicU64, Ordering},
     },
 };
 
 use bytes::Bytes;
 use futures::StreamExt;
-use raftq_common::task;
+use raftq_common::{sync::Mutex, task};
 use raftq_output::{AttemptId, Stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::task::AbortOnDropHandle;
@@ -88,7 +88,7 @@ impl OutputWatchers {
         offset: u64,
         contents: impl futures::Stream<Item = StreamContent> + Send + 'static,
     ) -> Subscription {
-        let mut watchers = self.watchers.lock().expect("no holder of this lock panics");
+        let mut watchers = self.watchers.lock();
         if let Some(watcher) = watchers.get(&key).and_then(Weak::upgrade)
             && let Some(sender) = watcher.updates.upgrade()
         {

@@ -1,9 +1,6 @@
 //! Forwards a request to the leader, once, for clients that cannot follow a redirect (`raftq-forward: 1`).
 
-use std::{
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     body::Body,
@@ -15,6 +12,7 @@ use hyper::body::Bytes;
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use raftq_common::{
     os::rlimit::{self, DescriptorBudget},
+    sync::Mutex,
     tls::{Connector, TlsPort},
 };
 use raftq_raft::LeaderInfo;
@@ -63,10 +61,7 @@ impl Forwarder {
 
     /// Returns whether the leader's client address was recently unreachable. The peer address may still work.
     pub fn is_unreachable(&self) -> bool {
-        self.failed_at
-            .lock()
-            .expect("no holder of this lock panics")
-            .is_some_and(|at| at.elapsed() < UNREACHABLE_COOLDOWN)
+        self.failed_at.lock().is_some_and(|at| at.elapsed() < UNREACHABLE_COOLDOWN)
     }
 
     pub async fn forward(&self, call: &ApiRequest, leader: &LeaderInfo) -> Result<Response, ApiError> {
@@ -102,7 +97,7 @@ impl Forwarder {
             Ok(Err(error)) if error.is_connect() => {
                 // Requests also go to other members, whose failures imply nothing about the leader.
                 if call.http.other_leader().is_none_or(|now| now.id == leader.id) {
-                    *self.failed_at.lock().expect("no holder of this lock panics") = Some(Instant::now());
+                    *self.failed_at.lock() = Some(Instant::now());
                 }
                 Err(ApiError::no_leader())
             }

@@ -1,7 +1,8 @@
 //! The applied batches that the pool must see. An idle pool sleeps through the jobs of other workers.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 
+use raftq_common::sync::Mutex;
 use raftq_raft::{AppliedBatch, BatchListeners, ListenerGuard};
 use raftq_types::applied::Effect;
 use tokio::sync::broadcast;
@@ -28,7 +29,7 @@ impl BatchInbox {
 
         let shared = Arc::clone(&interest);
         let listener = listeners.add(move |batch| {
-            let mut interest = lock(&shared);
+            let mut interest = shared.lock();
             if interest.includes(batch) {
                 // This batch may change the pool's queues, so nothing is skipped until the pool has seen it.
                 *interest = Interest::Everything;
@@ -40,14 +41,14 @@ impl BatchInbox {
 
     /// Skips batches until one may bring work. The pool must neither hold nor expect a lease.
     pub fn skip_until_work(&self, queues: &[Arc<str>]) {
-        let mut interest = lock(&self.interest);
+        let mut interest = self.interest.lock();
         if self.batches.is_empty() {
             *interest = Interest::NewWork(queues.to_vec());
         }
     }
 
     pub fn skip_nothing(&self) {
-        *lock(&self.interest) = Interest::Everything;
+        *self.interest.lock() = Interest::Everything;
     }
 
     /// Returns `None` if batches were missed. This function is cancel-safe.
@@ -66,10 +67,6 @@ impl Interest {
             _ => false,
         })
     }
-}
-
-fn lock(interest: &Mutex<Interest>) -> MutexGuard<'_, Interest> {
-    interest.lock().expect("no holder of this lock panics")
 }
 
 #[cfg(test)]

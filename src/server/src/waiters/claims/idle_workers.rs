@@ -17,7 +17,7 @@ impl ClaimQueue {
         let is_idle = state.jobs_leased_by(worker).next().is_none();
         let is_new = !state.workers().contains_key(worker);
 
-        let idle_since = &mut self.lock().idle_since;
+        let idle_since = &mut self.inner.lock().idle_since;
         if idle_since.len() > state.workers().len() + DEPARTED_MAX {
             idle_since.retain(|name, _| state.workers().contains_key(&**name));
         }
@@ -30,12 +30,12 @@ impl ClaimQueue {
     }
 
     pub fn record_claim(&self, worker: &str) {
-        self.lock().idle_since.remove(worker);
+        self.inner.lock().idle_since.remove(worker);
     }
 
     /// Returns the workers that have neither held nor claimed a job since `cutoff`, in order. Some may have departed.
     pub fn workers_without_claims(&self, cutoff: WallMs) -> Vec<Box<str>> {
-        let waiting = self.lock();
+        let waiting = self.inner.lock();
         let idle = waiting.idle_since.iter().filter(|(_, since)| **since <= cutoff).map(|(worker, _)| worker);
         idle.filter(|worker| !waiting.by_worker.contains_key(*worker)).cloned().collect()
     }

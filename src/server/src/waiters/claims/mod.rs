@@ -28,10 +28,11 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
-    sync::{Arc, Mutex, MutexGuard, Weak, atomic::AtomicBool},
+    sync::{Arc, Weak, atomic::AtomicBool},
     time::{Duration, Instant},
 };
 
+use raftq_common::sync::Mutex;
 use raftq_core::State;
 use raftq_types::{
     command::{Claim, ClaimTarget, CommandRequest},
@@ -160,7 +161,7 @@ enum Phase {
 impl ClaimQueue {
     /// Registers a claim before its first attempt. Returns `None` if too many claims are waiting.
     pub fn register(&self, offer: Arc<Offer>) -> Option<QueuedClaim<'_>> {
-        let mut waiting = self.lock();
+        let mut waiting = self.inner.lock();
         if waiting.claims.len() >= WAITING_MAX {
             return None;
         }
@@ -218,7 +219,7 @@ impl ClaimQueue {
     pub fn dispatch(&self, state: &State) {
         self.observe(state);
 
-        let mut waiting = self.lock();
+        let mut waiting = self.inner.lock();
         for queue in std::mem::take(&mut waiting.due_queues) {
             for number in waiting.claims_to_wake(&queue, state) {
                 waiting.wake(number);
@@ -237,7 +238,7 @@ impl ClaimQueue {
     }
 
     fn withdraw_where(&self, worker: &str, is_selected: impl Fn(&WaitingClaim) -> bool) -> usize {
-        let WaitingClaims { claims, by_worker, .. } = &mut *self.lock();
+        let WaitingClaims { claims, by_worker, .. } = &mut *self.inner.lock();
         let mut withdrawn = 0;
         for number in by_worker.get(worker).into_iter().flatten() {
             if let Some(entry) = claims.get_mut(number).filter(|entry| is_selected(entry)) {
@@ -251,7 +252,7 @@ impl ClaimQueue {
 
     /// Wakes all claims because this node is no longer the leader or is shutting down.
     pub fn close_all(&self) {
-        let mut waiting = self.lock();
+        let mut waiting = self.inner.lock();
         waiting.woken.clear();
         waiting.recent_offers.clear();
         waiting.idle_since.clear();
@@ -263,20 +264,16 @@ impl ClaimQueue {
 
     /// Returns the number of waiting claims.
     pub fn count(&self) -> usize {
-        self.lock().claims.len()
+        self.inner.lock().claims.len()
     }
 
     /// Applies a change, and requests a dispatch if any queue needs one.
     fn update(&self, change: impl FnOnce(&mut WaitingClaims)) {
-        let mut waiting = self.lock();
+        let mut waiting = self.inner.lock();
         change(&mut waiting);
         if !waiting.due_queues.is_empty() {
             self.dispatch_due.notify_one();
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, WaitingClaims> {
-        self.inner.lock().expect("no holder of this lock panics")
     }
 }
 
@@ -308,7 +305,9 @@ impl QueuedClaim<'_> {
     }
 
     fn with_entry<T>(&self, access: impl FnOnce(&mut WaitingClaim) -> T) -> T {
-        access(self.claims.lock().claims.get_mut(&self.number).expect("a claim is registered until it is dropped"))
+        access(
+            self.claims.inner.lock().claims.get_mut(&self.number).expect("a claim is registered until it is dropped"),
+        )
     }
 
     /// Records that the attempt at this log index found nothing. The claim keeps its position.

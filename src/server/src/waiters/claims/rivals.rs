@@ -48,7 +48,7 @@ impl ClaimQueue {
         self.observe(state);
         let queues = state.contested_queues(claim, ending);
 
-        let waiting = self.lock();
+        let waiting = self.inner.lock();
         let now = Instant::now();
         let mut rivals: Vec<Claim> = Vec::new();
         for queue in queues {
@@ -70,7 +70,7 @@ impl ClaimQueue {
 
     /// Remembers the slots that a claim has left free. The pool does not poll, so its offer lasts until it is replaced.
     pub fn record_response(&self, claim: &Claim, granted: usize) {
-        let recent_offers = &mut self.lock().recent_offers;
+        let recent_offers = &mut self.inner.lock().recent_offers;
         let responded_at = Instant::now();
         let max = claim.free_slots().saturating_sub(u32::try_from(granted).unwrap_or(u32::MAX));
 
@@ -87,7 +87,7 @@ impl ClaimQueue {
 
     /// Forgets the free slots of a pool that no longer claims jobs.
     pub fn forget_offer(&self, worker: &str) {
-        self.lock().recent_offers.remove(worker);
+        self.inner.lock().recent_offers.remove(worker);
     }
 }
 

@@ -42,7 +42,7 @@ impl ClaimQueue {
         node: &Node,
     ) -> (Vec<Companion>, Option<Arc<UnclaimedJob>>) {
         // One lock covers choosing and waking a claim, so that no claim gets two concurrent attempts.
-        let mut waiting = self.lock();
+        let mut waiting = self.inner.lock();
         let mut companions = Vec::new();
         let mut ready_jobs = jobs.filter(|spec| spec.when == StartTime::Now && spec.awaited().next().is_none());
 
@@ -69,7 +69,7 @@ impl ClaimQueue {
 
     /// Returns whether the claim would probably receive a job that is being submitted. A job counts for only one claim.
     pub fn take_unclaimed_job(&self, claim: &Claim) -> bool {
-        let mut waiting = self.lock();
+        let mut waiting = self.inner.lock();
         let Some(job) = waiting.unclaimed_job.upgrade() else { return false };
 
         let UnclaimedJob(spec) = &*job;

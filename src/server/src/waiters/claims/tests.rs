@@ -285,7 +285,7 @@ fn close_all_ends_every_claim_and_does_not_block_later_claims() {
     assert_eq!([&in_flight, &idle].map(|claim| claim.woken().now_or_never()), [Some(WakeReason::Closed); 2]);
 
     drop((in_flight, idle, later));
-    let waiting = claims.lock();
+    let waiting = claims.inner.lock();
     assert_eq!(waiting.claims.len(), 0);
     assert_eq!(waiting.queues.len(), 0);
     assert_eq!(waiting.by_key.len(), 0);
@@ -345,7 +345,7 @@ fn rivals_include_a_worker_without_a_poll_only_while_it_has_free_slots() {
 fn announce_job(claims: &ClaimQueue) -> Arc<sharing::UnclaimedJob> {
     let mut spec = Spec::of_ops(vec![OpSpec::new("work", Payload::Text("".into()))]);
     spec.queue = "q".into();
-    claims.lock().announce_unclaimed_job(&Arc::new(spec))
+    claims.inner.lock().announce_unclaimed_job(&Arc::new(spec))
 }
 
 #[test]

@@ -3,8 +3,9 @@
 //! Heartbeats that are proposed together share a log entry, and claims that time out together share a confirmation of
 //! leadership.
 
-use std::{sync::Mutex, time::Duration};
+use std::time::Duration;
 
+use raftq_common::sync::Mutex;
 use tokio::time::Instant;
 
 /// Clients look for another leader if a response takes 250 ms.
@@ -27,7 +28,7 @@ impl Default for IdlePacing {
 impl IdlePacing {
     /// Returns when to propose an unchanged heartbeat. A heartbeat waits only if another has just been proposed.
     pub(super) fn heartbeat_time(&self, now: Instant) -> Instant {
-        let mut newest = self.heartbeats_at.lock().expect("no holder of this lock panics");
+        let mut newest = self.heartbeats_at.lock();
         let at = match *newest {
             Some(at) if now <= at => at,
             Some(at) => now.max(at + INTERVAL),
