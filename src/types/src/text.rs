@@ -34,8 +34,7 @@ pub fn truncate_text(text: &str, max: usize) -> Cow<'_, str> {
     if text.len() <= max {
         return text.into();
     }
-    let prefix_max = max.saturating_sub(MARK.len());
-    let end = (0..=prefix_max).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);
+    let end = text.floor_char_boundary(max.saturating_sub(MARK.len()));
     format!("{}{MARK}", &text[..end]).into()
 }
 

@@ -53,10 +53,7 @@ impl<'t> ErrorLocation<'t> {
     fn new(text: &'t str, error: &serde_json::Error) -> Self {
         // If serde_json stops at a line break, it reports column 0 of the next line.
         let begin: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
-        let mut at = (begin + error.column()).saturating_sub(1).min(text.len());
-        while !text.is_char_boundary(at) {
-            at -= 1;
-        }
+        let at = text.floor_char_boundary((begin + error.column()).saturating_sub(1));
         Self { before: &text[..at], rest: &text[at..] }
     }
 

@@ -30,8 +30,7 @@ pub fn deserialize<'de, T: DeserializeOwned, D: Deserializer<'de>>(field: D) -> 
 /// Truncates the text to `max` bytes, including an ellipsis at the end.
 pub fn keep_start(text: &mut Box<str>, max: usize) {
     if text.len() > max {
-        let last = max - ELLIPSIS.len();
-        let end = (0..=last).rfind(|at| text.is_char_boundary(*at)).unwrap_or(0);
+        let end = text.floor_char_boundary(max - ELLIPSIS.len());
         *text = format!("{}{ELLIPSIS}", &text[..end]).into();
     }
 }
@@ -39,7 +38,7 @@ pub fn keep_start(text: &mut Box<str>, max: usize) {
 /// Truncates the text to its last `max` bytes, because the end of a command's output explains its failure.
 pub fn keep_end(text: &mut Box<str>, max: usize) {
     if text.len() > max {
-        let start = (text.len() - max..text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+        let start = text.ceil_char_boundary(text.len() - max);
         *text = text[start..].into();
     }
 }

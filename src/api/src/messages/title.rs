@@ -130,8 +130,7 @@ fn shorten(text: &str, chars_max: usize) -> String {
 }
 
 fn prefix(text: &str, bytes_max: usize) -> &str {
-    let end = (0..=bytes_max.min(text.len())).rfind(|end| text.is_char_boundary(*end));
-    &text[..end.unwrap_or(0)]
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 /// Decodes a JSON string, which can be cut off anywhere.

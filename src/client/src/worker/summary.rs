@@ -35,7 +35,7 @@ pub(super) fn one_line(text: &str) -> Box<str> {
 
 /// Returns the start of `text`, without splitting a character.
 pub(super) fn shorten(text: &str, bytes_max: usize) -> &str {
-    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 #[cfg(test)]

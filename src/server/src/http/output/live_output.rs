@@ -77,11 +77,8 @@ impl CacheState {
 
 fn truncate_to_tail(stream: LiveText) -> LiveText {
     let LiveText { text, total } = stream;
-    let surplus = text.len().saturating_sub(STREAM_BYTES_MAX);
-    match (surplus..=text.len()).find(|at| text.is_char_boundary(*at)) {
-        Some(from) if surplus > 0 => LiveText { text: text[from..].to_owned(), total },
-        _ => LiveText { text, total },
-    }
+    let from = text.ceil_char_boundary(text.len().saturating_sub(STREAM_BYTES_MAX));
+    LiveText { text: if from > 0 { text[from..].to_owned() } else { text }, total }
 }
 
 #[cfg(test)]

@@ -211,8 +211,7 @@ fn output_tail(attempt: &Attempt) -> String {
         Some(trimmed(&attempt.stderr)).filter(|text| !text.is_empty()).unwrap_or_else(|| trimmed(&attempt.stdout));
     let lines: Vec<&str> = text.lines().collect();
     let tail = lines[lines.len().saturating_sub(LINES_MAX)..].join("\n");
-    let from = tail.len().saturating_sub(OUTPUT_BYTES_MAX);
-    let from = (from..=tail.len()).find(|at| tail.is_char_boundary(*at)).unwrap_or_default();
+    let from = tail.ceil_char_boundary(tail.len().saturating_sub(OUTPUT_BYTES_MAX));
     tail[from..].to_owned()
 }
 
