@@ -1,12 +1,14 @@
 //! Path and query parameters, with raftq's own error messages.
 
+use std::time::Duration;
+
 use axum::{
     extract::{FromRequestParts, Path, Request},
     http::request::Parts,
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use raftq_api::{FieldNameError, near};
+use raftq_api::{FieldNameError, WAIT_MS_MAX, near};
 use raftq_types::{ids::JobId, refusal::Refusal};
 use serde::de::DeserializeOwned;
 use serde_path_to_error::Segment;
@@ -59,6 +61,14 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T>
     async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, ApiError> {
         decode(parts.uri.query().unwrap_or_default()).map(Self).map_err(ApiError::Rejected)
     }
+}
+
+/// Returns the duration of a long poll, which the parameter `name` has requested.
+pub fn parse_wait(name: &str, wait_ms: u64) -> Result<Duration, ApiError> {
+    if wait_ms > WAIT_MS_MAX {
+        return Err(ApiError::invalid(name, "expected at most 60000; repeat the request to wait longer"));
+    }
+    Ok(Duration::from_millis(wait_ms))
 }
 
 /// Rejects any query parameter, for routes that have none. Ignoring a parameter such as `cancel?kill=true` would

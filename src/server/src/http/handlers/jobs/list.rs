@@ -1,9 +1,9 @@
 //! GET /v1/jobs: pages of jobs ordered by ID or priority, or a few examples of each kind of job.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::ops::ControlFlow;
 
 use raftq_api::{
-    Field, JobRecord, Times, WAIT_MS_MAX,
+    Field, JobRecord, Times,
     endpoints::{JobListQuery, JobListResponse},
 };
 use raftq_raft::Consistency;
@@ -20,7 +20,7 @@ use crate::{
         error::ApiError,
         request::{
             ApiRequest,
-            params::QueryParams,
+            params::{QueryParams, parse_wait},
             response::{JsonResponse, JsonResult},
             run_blocking,
         },
@@ -42,10 +42,7 @@ pub async fn list(
     call: ApiRequest,
 ) -> JsonResult<JobListResponse<JobRecord>> {
     let wait_ms = params.wait_ms.unwrap_or(0);
-    if wait_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
-    }
-    let until = Instant::now() + Duration::from_millis(wait_ms);
+    let until = Instant::now() + parse_wait("wait_ms", wait_ms)?;
 
     let requester = call.requester()?;
     let mut request = call.with_times(|times| parse_query(params, times))?;

@@ -1,9 +1,6 @@
 //! Parses the paging parameters of steps, streams and results.
 
-use std::{str::FromStr, time::Duration};
-
-use raftq_api::WAIT_MS_MAX;
-use tokio::time::Instant;
+use std::str::FromStr;
 
 use crate::{http::error::ApiError, views::jobs::page::PAGE_ENTRIES_MAX};
 
@@ -16,13 +13,5 @@ pub fn parse_limit(limit: Option<usize>) -> Result<usize, ApiError> {
     match limit.unwrap_or(PAGE_ENTRIES_MAX) {
         limit @ 1..=PAGE_ENTRIES_MAX => Ok(limit),
         _ => Err(ApiError::invalid("limit", "expected 1 to 1000 entries per page")),
-    }
-}
-
-/// Returns when a request's wait ends.
-pub fn parse_wait(wait_ms: Option<u64>) -> Result<Instant, ApiError> {
-    match wait_ms.unwrap_or(0) {
-        wait_ms @ 0..=WAIT_MS_MAX => Ok(Instant::now() + Duration::from_millis(wait_ms)),
-        _ => Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer")),
     }
 }

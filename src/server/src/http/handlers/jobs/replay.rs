@@ -10,16 +10,13 @@ use raftq_types::{
 };
 use tokio::time::Instant;
 
-use super::{
-    leased::find_leased,
-    paging::{parse_cursor, parse_wait},
-};
+use super::{leased::find_leased, paging::parse_cursor};
 use crate::{
     http::{
         error::ApiError,
         request::{
             ApiRequest,
-            params::{JobPath, QueryParams},
+            params::{JobPath, QueryParams, parse_wait},
             response::{JsonResponse, JsonResult},
             run_blocking,
         },
@@ -40,7 +37,7 @@ pub async fn replay(
     QueryParams(params): QueryParams<ReplayQuery>,
     mut call: ApiRequest,
 ) -> JsonResult<StepPage> {
-    let until = parse_wait(params.wait_ms)?;
+    let until = Instant::now() + parse_wait("wait_ms", params.wait_ms.unwrap_or(0))?;
     let queues = parse_queues(&call, params.yield_to.as_deref())?;
 
     // Only the first page waits. A later page continues a history that the worker has begun to read.

@@ -14,16 +14,13 @@ use raftq_types::ids::JobId;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{
-    paging::{parse_limit, parse_wait},
-    read::find,
-};
+use super::{paging::parse_limit, read::find};
 use crate::{
     http::{
         error::ApiError,
         request::{
             ApiRequest,
-            params::{JobPath, QueryParams},
+            params::{JobPath, QueryParams, parse_wait},
             response::JsonResponse,
         },
     },
@@ -50,7 +47,7 @@ pub async fn read(
     QueryParams(params): QueryParams<ValueStreamQuery>,
     mut call: ApiRequest,
 ) -> Result<Response, ApiError> {
-    let until = parse_wait(params.wait_ms)?;
+    let until = Instant::now() + parse_wait("wait_ms", params.wait_ms.unwrap_or(0))?;
     let limit = parse_limit(params.limit)?;
     let after = parse_last_event_id(&call)?.unwrap_or(params.after);
     let accepted = call.headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());

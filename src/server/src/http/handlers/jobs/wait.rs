@@ -1,10 +1,8 @@
 //! GET /v1/jobs/{id}/wait: waits until a job is newer than the version that the client knows. Works on any node and
 //! across leader changes.
 
-use std::time::Duration;
-
 use raftq_api::{
-    Field, JobParts, JobRecord, LogDoc, WAIT_MS_MAX,
+    Field, JobParts, JobRecord, LogDoc,
     endpoints::{ChangedJob, UnchangedJob, WaitQuery, WaitResponse},
 };
 use raftq_core::rows::RowReader;
@@ -18,7 +16,7 @@ use crate::{
         error::ApiError,
         request::{
             ApiRequest,
-            params::{JobPath, QueryParams},
+            params::{JobPath, QueryParams, parse_wait},
             response::{JsonResponse, JsonResult},
         },
     },
@@ -33,10 +31,7 @@ pub async fn wait(
     mut call: ApiRequest,
 ) -> JsonResult<WaitResponse<JobRecord>> {
     let timeout_ms = params.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
-    if timeout_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("timeout_ms", "expected at most 60000; repeat the request to wait longer"));
-    }
-    let until = Instant::now() + Duration::from_millis(timeout_ms);
+    let until = Instant::now() + parse_wait("timeout_ms", timeout_ms)?;
     let fields = params.fields.as_deref().map(parse_fields).transpose()?;
     let projection = JobProjection { fields: fields.unwrap_or_else(Field::whole), redaction: call.redaction() };
 

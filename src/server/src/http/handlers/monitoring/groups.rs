@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use raftq_api::{
     GroupListResponse, GroupResetResponse, GroupView, Nothing, ReplaceMembersRequest, ReplaceMembersResponse,
-    StartBatchRequest, StartBatchResponse, WAIT_MS_MAX,
+    StartBatchRequest, StartBatchResponse,
     endpoints::{GroupListQuery, GroupQuery, PlanRequest, PlanResponse},
 };
 use raftq_core::query::group_names::QUALIFIER_SEPARATOR;
@@ -24,7 +24,7 @@ use crate::{
             ApiRequest,
             body::WithBody,
             headers,
-            params::{NamePath, QueryParams},
+            params::{NamePath, QueryParams, parse_wait},
             response::{JsonResponse, JsonResult},
         },
     },
@@ -59,11 +59,7 @@ pub async fn show(
     QueryParams(params): QueryParams<GroupQuery>,
     call: ApiRequest,
 ) -> JsonResult<GroupView> {
-    if params.wait_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
-    }
-
-    let until = Instant::now() + Duration::from_millis(params.wait_ms);
+    let until = Instant::now() + parse_wait("wait_ms", params.wait_ms)?;
     let mut waiter = GroupWaiter::new(&call.http.waiters, &unqualified(&call, &name).await?);
     let mut view = call.view().await?;
     loop {

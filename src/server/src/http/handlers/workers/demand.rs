@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{DemandAnswer, WAIT_MS_MAX, endpoints::DemandQuery};
+use raftq_api::{DemandAnswer, endpoints::DemandQuery};
 use raftq_core::query::demand::DemandPrecision;
 use raftq_raft::Consistency;
 use tokio::time::Instant;
@@ -12,7 +12,7 @@ use crate::{
         error::ApiError,
         request::{
             ApiRequest,
-            params::QueryParams,
+            params::{QueryParams, parse_wait},
             response::{JsonResponse, JsonResult},
         },
     },
@@ -26,11 +26,7 @@ use crate::{
 const REREAD_INTERVAL: Duration = Duration::from_millis(200);
 
 pub async fn demand(QueryParams(params): QueryParams<DemandQuery>, call: ApiRequest) -> JsonResult<DemandAnswer> {
-    let wait_ms = params.wait_ms.unwrap_or(0);
-    if wait_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
-    }
-    let until = Instant::now() + Duration::from_millis(wait_ms);
+    let until = Instant::now() + parse_wait("wait_ms", params.wait_ms.unwrap_or(0))?;
 
     let queues = parse_names(params.queues.as_deref());
     let kinds = parse_names(params.kinds.as_deref());

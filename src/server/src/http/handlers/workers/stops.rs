@@ -3,12 +3,9 @@
 //! The response is derived from the state instead of from events, so no request is missed between polls or in a
 //! failover.
 
-use std::{
-    hash::{DefaultHasher, Hash, Hasher},
-    time::Duration,
-};
+use std::hash::{DefaultHasher, Hash, Hasher};
 
-use raftq_api::{StopListResponse, StopView, WAIT_MS_MAX, endpoints::StopsQuery};
+use raftq_api::{StopListResponse, StopView, endpoints::StopsQuery};
 use raftq_raft::{Consistency, StateView};
 use raftq_types::ids::NUMBER_LIMIT;
 use tokio::time::Instant;
@@ -17,7 +14,7 @@ use crate::http::{
     error::ApiError,
     request::{
         ApiRequest,
-        params::{NamePath, QueryParams},
+        params::{NamePath, QueryParams, parse_wait},
         response::{JsonResponse, JsonResult},
     },
 };
@@ -27,13 +24,8 @@ pub async fn watch(
     QueryParams(params): QueryParams<StopsQuery>,
     mut call: ApiRequest,
 ) -> JsonResult<StopListResponse> {
-    let wait_ms = params.wait_ms.unwrap_or(0);
-    if wait_ms > WAIT_MS_MAX {
-        return Err(ApiError::invalid("wait_ms", "expected at most 60000; repeat the request to wait longer"));
-    }
-
+    call.context.wait = parse_wait("wait_ms", params.wait_ms.unwrap_or(0))?;
     call.release_read_buffer();
-    call.context.wait = Duration::from_millis(wait_ms);
     let until = Instant::now() + call.context.wait;
     Box::pin(call.leader_only()).await?;
 
