@@ -6,6 +6,7 @@
 #[cfg(feature = "unix")]
 pub mod clock;
 pub mod encoding;
+pub mod future;
 pub mod home;
 pub mod net;
 #[cfg(feature = "unix")]

@@ -7,7 +7,7 @@ use std::{
 };
 
 use raftq_api::{ClaimRequest, ClaimedJob};
-use raftq_common::sync::Mutex;
+use raftq_common::{future::or_pending, sync::Mutex};
 use tokio::{
     sync::mpsc,
     task::{AbortHandle, JoinSet, yield_now},
@@ -86,7 +86,7 @@ impl WaitQueue {
                     None => return,
                 },
                 Some(done) = self.calls.join_next() => self.handle_completed(done.ok()),
-                () = sleep_until_optional(next_end) => self.expire_waits(Instant::now()),
+                () = or_pending(next_end.map(sleep_until)) => self.expire_waits(Instant::now()),
             }
 
             for _ in 0..YIELDS_BEFORE_CLAIM {
@@ -280,13 +280,6 @@ impl Waiter {
         match self.limit? {
             WaitDeadline::At(_, reason) | WaitDeadline::Now(reason) => Some(reason),
         }
-    }
-}
-
-async fn sleep_until_optional(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => sleep_until(moment).await,
-        None => std::future::pending().await,
     }
 }
 

@@ -27,7 +27,7 @@ use raftq_api::{
     ClaimAnswer, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, StopListResponse, WorkerRef, endpoints::UpdateLeases,
 };
 use raftq_client::ClientError;
-use raftq_common::{clock::boottime::Boottime, os::systemd};
+use raftq_common::{clock::boottime::Boottime, future::or_pending, os::systemd};
 use raftq_types::job::GRACE_MS_DEFAULT;
 use raftq_types::{error_code::ErrorCode, ids::NUMBER_LIMIT};
 use tokio::time::Instant;
@@ -192,12 +192,7 @@ pub async fn run(
     let remote_worker = RemoteWorker::new(&registration, config, worker_ref, resources, runner.clone());
 
     let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
-    let upload_outputs = async {
-        match &mut outputs {
-            Some(outputs) => outputs.run().await,
-            None => std::future::pending().await,
-        }
-    };
+    let upload_outputs = or_pending(outputs.as_mut().map(OutputUploader::run));
     let report_predecessors = predecessors::run(context, runner.scratch_root().into(), name, instance);
     let result = tokio::select! {
         result = remote_worker.run() => result,
@@ -303,12 +298,12 @@ impl<'a> RemoteWorker<'a> {
     /// Handles one response, task event or signal. Returns at `wake_at` if there is none.
     async fn handle_next_event(&mut self, signals: &mut StopSignals, wake_at: Instant) {
         tokio::select! {
-            report = await_response(&mut self.pending_report) => self.handle_report_response(report),
-            response = await_response(&mut self.pending_claim) => self.handle_claim_response(response),
-            () = await_response(&mut self.pending_withdrawal) => self.pending_withdrawal = None,
-            response = await_response(&mut self.pending_stops) => self.handle_stops_response(response),
-            response = await_response(&mut self.pending_allocation) => self.handle_allocation_response(response),
-            id = await_response(&mut self.pending_cluster_id) => {
+            report = or_pending(self.pending_report.as_mut()) => self.handle_report_response(report),
+            response = or_pending(self.pending_claim.as_mut()) => self.handle_claim_response(response),
+            () = or_pending(self.pending_withdrawal.as_mut()) => self.pending_withdrawal = None,
+            response = or_pending(self.pending_stops.as_mut()) => self.handle_stops_response(response),
+            response = or_pending(self.pending_allocation.as_mut()) => self.handle_allocation_response(response),
+            id = or_pending(self.pending_cluster_id.as_mut()) => {
                 self.pending_cluster_id = None;
                 self.holder.set_cluster_id(&id);
             }
@@ -563,13 +558,5 @@ fn is_fatal(error: &ClientError) -> bool {
             )
         ),
         _ => false,
-    }
-}
-
-/// Waits for the response to the request in flight. Stays pending if there is no request.
-async fn await_response<T>(request: &mut PendingRequest<'_, T>) -> T {
-    match request {
-        Some(request) => request.as_mut().await,
-        None => std::future::pending().await,
     }
 }

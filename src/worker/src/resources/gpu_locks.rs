@@ -17,6 +17,7 @@ use std::{
     time::Duration,
 };
 
+use raftq_common::future::or_pending;
 use tokio::time::Instant;
 
 use super::gpus::{DeviceIdentity, Gpus};
@@ -121,10 +122,8 @@ impl GpuLocks {
 
     /// Waits until there is a warning, or it is time to call [`Self::refresh`]. This method is cancel safe.
     pub async fn check_due(&self) {
-        match self.next_check_at {
-            _ if self.warning.is_some() => {}
-            Some(at) => tokio::time::sleep_until(at).await,
-            None => std::future::pending().await,
+        if self.warning.is_none() {
+            or_pending(self.next_check_at.map(tokio::time::sleep_until)).await;
         }
     }
 

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftq_common::future::or_pending;
 use raftq_core::State;
 use raftq_raft::AppliedBatch;
 use raftq_types::{
@@ -24,7 +25,7 @@ use raftq_worker::{
     Capacity, Runner,
     leases::{FinishedTasks, GrantState, HolderInstruction, LeaseGrant, LeaseHolder},
 };
-use tokio::sync::watch;
+use tokio::{sync::watch, time::sleep_until};
 
 use super::{
     DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, batch_inbox::BatchInbox, calls, task_input::TaskInput,
@@ -151,17 +152,18 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                 self.effects.skip_nothing();
             }
 
-            let wake_at = self.wake_at(now);
+            let wakeup = self.wake_at(now).map(|at| sleep_until(at.into()));
+            let response = self.in_flight.as_mut().map(|request| request.outcome.as_mut());
             tokio::select! {
                 biased;
-                outcome = await_response(&mut self.in_flight) => self.handle_response(outcome),
+                outcome = or_pending(response) => self.handle_response(outcome),
                 event = self.holder.next_event() => {
                     let finished = self.holder.handle_event(event).await;
                     self.handle_exit(&finished);
                 }
                 batch = self.effects.receive() => self.handle_batch(batch.as_deref()),
                 Ok(()) = self.mode.changed() => self.has_interrupted = false,
-                () = sleep_until_deadline(wake_at) => {}
+                () = or_pending(wakeup) => {}
             }
         }
     }
@@ -184,7 +186,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
                     let finished = self.holder.handle_event(event).await;
                     self.handle_exit(&finished);
                 }
-                () = sleep_until_deadline(Some(deadline)) => break,
+                () = sleep_until(deadline.into()) => break,
             }
         }
 
@@ -569,19 +571,4 @@ fn grant_state(state: &State, job: &Job, lease: &Lease) -> GrantState {
         _ => None,
     };
     GrantState { grant, stop, ends: lease.deadline.is_some() }
-}
-
-/// Waits for the response to the in-flight request, or forever if there is none.
-async fn await_response(in_flight: &mut Option<InFlightRequest>) -> ProposalOutcome {
-    match in_flight {
-        Some(request) => request.outcome.as_mut().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn sleep_until_deadline(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-        None => std::future::pending().await,
-    }
 }
