@@ -159,7 +159,6 @@ pub use messages::workflow_summary::{
 pub use plain_text::summary_line;
 #[doc(hidden)]
 pub use plain_text::{attempt_error_line, child_error_line};
-pub use raftq_types::job::DEFERRED_CODE as KEPT;
 #[doc(hidden)]
 pub use raftq_types::limits::JOB_BYTES_MAX;
 #[doc(hidden)]

@@ -81,7 +81,7 @@ use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
 pub use builder::ClientBuilder;
-pub use call::{Call, Consistency, path_segment, path_with_query};
+pub use call::{Call, Consistency, path_with_query};
 #[doc(hidden)]
 pub use endpoint_call::{EndpointCall, WithJson};
 pub use error::ClientError;
