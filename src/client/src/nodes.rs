@@ -20,6 +20,7 @@ pub(super) struct NodeSelector {
     inner: Mutex<Inner>,
 }
 
+#[derive(Default)]
 struct Inner {
     /// How many nodes at the start of `known` the user configured.
     configured_count: usize,
@@ -54,17 +55,7 @@ impl NodeSelector {
             return Err(ClientError::Usage("no server is named; give --server host:port or set RAFTQ_SERVER".into()));
         }
 
-        let inner = Inner {
-            configured_count: known.len(),
-            known,
-            preferred: 0,
-            reached: BTreeSet::new(),
-            unserved_since: None,
-            outage_cause: String::new(),
-            member_list: None,
-            is_pinned: false,
-            out_of_reach: None,
-        };
+        let inner = Inner { configured_count: known.len(), known, ..Inner::default() };
         Ok(Self { inner: Mutex::new(inner) })
     }
 
