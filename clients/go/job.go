@@ -119,7 +119,7 @@ func (j *Job[R]) Wait(ctx context.Context) (R, error) {
 	if err != nil {
 		return result, err
 	}
-	if err := decodeJSON(info.Result, &result); err != nil {
+	if err := decodeResult(info.Result, &result); err != nil {
 		return result, fmt.Errorf("raftq: cannot decode the result of job %d as %T: %w", j.ID, result, err)
 	}
 	return result, nil

@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -49,10 +50,28 @@ func (r Result) Decode(target any) error {
 	if err := r.Err(); err != nil {
 		return err
 	}
-	if err := decodeJSON(r.value, target); err != nil {
+	if err := decodeResult(r.value, target); err != nil {
 		return fmt.Errorf("raftq: cannot decode the result of job %d: %w", r.JobID, err)
 	}
 	return nil
+}
+
+// decodeResult decodes a result, or the list of a step's children. A Python worker stores a marker instead of a result
+// that it cannot encode, which would decode as a struct of zero values.
+func decodeResult(data []byte, target any) error {
+	if bytes.Contains(data, []byte(`"$raftq"`)) {
+		var values []json.RawMessage
+		if json.Unmarshal(data, &values) != nil {
+			values = []json.RawMessage{data}
+		}
+		for _, value := range values {
+			var marker map[string]any
+			if json.Unmarshal(value, &marker) == nil && marker["$raftq"] == "discarded" {
+				return fmt.Errorf("the job's Python worker could not encode it: %v", marker["value"])
+			}
+		}
+	}
+	return decodeJSON(data, target)
 }
 
 // DecodeResults decodes all results, and fails unless every job has succeeded.

@@ -55,6 +55,29 @@ func TestGroupResults_PagesWithDeletedJobs_ReportsThem(t *testing.T) {
 	assertIs(t, results[1].Decode(new(any)), raftq.ErrNotFound)
 }
 
+func TestResults_DiscardedByPythonWorker_FailInsteadOfBeingZero(t *testing.T) {
+	t.Parallel()
+	e := onNode(t)
+	type total struct{ Cents int }
+	marker := map[string]string{"$raftq": "discarded", "value": "a set is not JSON"}
+	producer := raftq.NewKind[string, map[string]string]("python")
+	reader := raftq.NewKind[string, total]("python")
+	worker := e.newWorker(raftq.WorkerConfig{})
+	producer.Handle(worker, func(context.Context, *raftq.Task[string]) (map[string]string, error) { return marker, nil })
+	flow.Handle(worker, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+		return "", errorOf(reader.Call(ctx, "child", "", raftq.Queue(e.queue)))
+	})
+	e.run(worker)
+
+	waitErr := errorOf(must(reader.Submit(e.ctx, e.client, "", raftq.Queue(e.queue), raftq.Group("g"))).Wait(e.ctx))
+	groupErr := must(e.groupResults("g"))[0].Decode(new(total))
+	parentErr := errorOf(e.submitFlow("").Wait(e.ctx))
+
+	for _, err := range []error{waitErr, groupErr, parentErr} {
+		assertEqual(t, strings.Contains(fmt.Sprint(err), "a set is not JSON"), true)
+	}
+}
+
 func TestWait_MoreJobsThanFourPollsHold_RotatesOverFourConnections(t *testing.T) {
 	const count = 4100
 	var mu sync.Mutex

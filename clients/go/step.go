@@ -70,7 +70,7 @@ func Undo[R any](function func(ctx context.Context, result *R) error) StepOption
 				return function(ctx, nil)
 			}
 			result := new(R)
-			if err := decodeInto(result)(stored); err != nil {
+			if err := decodeJSON(stored.value(), result); err != nil {
 				return Permanent(fmt.Errorf("cannot decode the step's result: %w", err))
 			}
 			return function(ctx, result)
@@ -227,6 +227,6 @@ func decodeInto[T any](target *T) func(*storedStep) error {
 		if target == nil {
 			return nil
 		}
-		return decodeJSON(stored.value(), target)
+		return decodeResult(stored.value(), target)
 	}
 }
