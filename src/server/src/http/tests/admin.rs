@@ -133,10 +133,12 @@ async fn set_limit_to_zero_blocks_its_jobs_until_it_is_raised() {
     let explanation = cluster.get(0, &format!("/v1/jobs/{id}/why")).await.ok();
     assert_contains(&explanation["why"].to_string(), "limit group etl is full");
 
-    let removed = cluster.put(0, "/v1/limits/etl", r#"{"max": null}"#).await.ok();
-    assert_eq!(removed, json!({ "name": "etl", "max": 0, "running": 0, "removed": true }));
+    let rejection = cluster.put(0, "/v1/limits/etl", r#"{"max": null}"#).await;
+    assert_eq!(rejection.error_details()["cause"], "limit_blocks_jobs");
 
     cluster.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await.ok();
+    let removed = cluster.put(0, "/v1/limits/etl", r#"{"max": null}"#).await.ok();
+    assert_eq!(removed, json!({ "name": "etl", "max": 1, "running": 0, "removed": true }));
     assert_eq!(cluster.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["job"]["id"], id);
     cluster.end().await;
 }
