@@ -215,7 +215,9 @@ impl Search<'_> {
     /// Any program can be a launcher, as in `deepspeed train.py` or `docker run image python fit.py`. Later arguments
     /// belong to the script.
     fn launched_script(&mut self, arguments: &[Word], stdin: &[Word]) {
-        let follows_output_option = |position: usize| matches!(&arguments[..position], [.., Some(option)] if ["-o", "-O", "--output"].contains(&&**option));
+        let is_output_option = |option: &str| option == "-o" || option == "-O" || option.starts_with("--out");
+        let follows_output_option =
+            |position: usize| matches!(&arguments[..position], [.., Some(option)] if is_output_option(option));
         for (position, word) in arguments.iter().enumerate() {
             match word.as_deref() {
                 Some(word) if is_script(word) && !follows_output_option(position) => return self.add(word),
@@ -297,7 +299,10 @@ impl Search<'_> {
                 return match code_letter {
                     None => self.add(word),
                     Some('c') if is_shell => self.nested_shell(word),
-                    Some('m') => self.python_module(word),
+                    Some('m') => {
+                        self.python_module(word);
+                        self.launched_script(words.as_slice(), &[]);
+                    }
                     Some(_) => {}
                 };
             }
@@ -399,9 +404,10 @@ mod tests {
                 "deepspeed --num_gpus 2 a.py b.py; docker run -v /x:/y image python -u b; perf stat sh c",
                 "./a.py,./b,./c",
             ),
-            ("cp -r . data; curl -o a.sh http://host/a.sh; cp data/ source b", ""),
+            ("cp -r . data; curl -o a.sh http://host/a.sh; gen --out a.py; cp data/ source b", ""),
             ("mpirun -n 4 ./sim; nice cp ./a ./b", "./sim"),
             ("R CMD BATCH --no-save a.R log; R CMD BATCH $X log", "./a.R"),
+            ("python -m cProfile -o stats fit.py", "./cProfile.py,./cProfile/__main__.py,./fit.py"),
             ("python -m lab.fit", "./lab/fit.py,./lab/fit/__main__.py"),
             ("python -c 'print(1)' data; perl -pe 1 data; perl -Mlocale fit.pl", "./fit.pl"),
             ("bash <a; nice sh -s x <b; python - x <c; cat d e | sh; R --no-save <f", "./a,./b,./c,./d,./e,./f"),
