@@ -69,10 +69,14 @@ pub fn outside_single_quotes(text: &str) -> String {
     commands.chars().filter(is_outside).collect()
 }
 
-/// Rejects text whose last command runs in the background. raftq would stop that command, and the job would succeed.
+/// Rejects text that leaves its work in the background. raftq would stop that work, and the job would succeed.
+///
+/// A background command before other work can be a server, which is meant to be stopped.
 pub fn check_last_command(text: &str) -> Result<(), &'static str> {
-    static ENDS_IN_BACKGROUND: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r"[^&\\]&([\s;})]|done|fi|esac|<\s*[^\s;]+)*$").expect("the expression is valid"));
+    // Only messages and the ends of blocks follow the `&`.
+    static ENDS_IN_BACKGROUND: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"[^&\\]&([\s;})]|done|fi|esac|<\s*[^\s;]+|echo\b[^;&|>(`\n]*)*$").expect("the expression is valid")
+    });
 
     // A trap can wait for the command, and the text after a here-document is unknown.
     let is_candidate = text.contains('&') && !text.contains("trap") && !text.contains("<<");
@@ -196,15 +200,21 @@ mod tests {
 
     #[test]
     fn check_text_that_ends_in_the_background_fails() {
-        for text in
-            ["a & b &", "a >log 2>&1 & # b", "for x in 1 2; do\n  a $x &\ndone\n", "while read x; do a & done <in"]
-        {
+        for text in [
+            "a & b &",
+            "for x in 1 2; do a $x & done; echo done",
+            "a >log 2>&1 & # b",
+            "for x in 1 2; do\n  a $x &\ndone\n",
+            "while read x; do a & done <in",
+        ] {
             assert!(check_last_command(text).is_err(), "{text}");
         }
         for text in [
             "a & b & wait",
             "server & client",
             "a & find",
+            "server & echo up; client",
+            r#"server & echo "$(client)" > out"#,
             "a 2>&1",
             r"echo \& '&'",
             r#"echo "a &""#,
