@@ -73,9 +73,11 @@ pub fn outside_single_quotes(text: &str) -> String {
 ///
 /// A background command before other work can be a server, which is meant to be stopped.
 pub fn check_last_command(text: &str) -> Result<(), &'static str> {
-    // Only messages and the ends of blocks follow the `&`.
+    // Only messages and the ends of blocks follow the `&`. An unmatched quote shows that the `&` is quoted too.
     static ENDS_IN_BACKGROUND: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"[^&\\]&([\s;})]|done|fi|esac|<\s*[^\s;]+|echo\b[^;&|>(`\n]*)*$").expect("the expression is valid")
+        let message = r#"echo\b([^;&|>(`"\n]|"[^(`"]*")*"#;
+        Regex::new(&format!(r"[^&\\]&([\s;}})]|done|fi|esac|<\s*[^\s;]+|{message})*$"))
+            .expect("the expression is valid")
     });
 
     // A trap can wait for the command, and the text after a here-document is unknown.
@@ -202,7 +204,7 @@ mod tests {
     fn check_text_that_ends_in_the_background_fails() {
         for text in [
             "a & b &",
-            "for x in 1 2; do a $x & done; echo done",
+            r#"for x in 1 2; do a $x & done; echo "all done""#,
             "a >log 2>&1 & # b",
             "for x in 1 2; do\n  a $x &\ndone\n",
             "while read x; do a & done <in",
@@ -213,6 +215,7 @@ mod tests {
             "a & b & wait",
             "server & client",
             "a & find",
+            r#"ssh host "nohup server & echo started""#,
             "server & echo up; client",
             r#"server & echo "$(client)" > out"#,
             "a 2>&1",
