@@ -44,8 +44,8 @@ def generate_round(deployment, verdict, plots, label):
     return random.Random(label).sample(stories, len(stories))
 
 
-def play_without_faults(deployment, verdict, plots, seed):
-    with ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
+def play_without_faults(deployment, verdict, plots, seed, concurrency=CONCURRENT_STORIES):
+    with ThreadPoolExecutor(concurrency) as pool:
         plays = [
             pool.submit(story.play, plot.play, plot.promise) for story, plot in generate_round(deployment, verdict, plots, seed)
         ]
@@ -58,7 +58,9 @@ def test_workflow_at_any_pace_has_same_result(deployment, verdict, seed, repetit
 
 
 def test_waiting_workflows_keep_no_job_from_a_slot(deployment, verdict, seed, repetitions):
-    play_without_faults(deployment, verdict, [Plot(programs.crowded_worker, Promise.TRANSPARENT_SUSPENSION, repetitions)], seed)
+    # Each story has its own worker process. On a slow machine, dozens of them delay the proxy for longer than a lease lasts.
+    plot = Plot(programs.crowded_worker, Promise.TRANSPARENT_SUSPENSION, repetitions)
+    play_without_faults(deployment, verdict, [plot], seed, concurrency=len(LANGUAGES))
 
 
 def test_stories_with_archiving_and_deletion_keep_promises(deployment, verdict, note, seed, repetitions):
