@@ -8,12 +8,14 @@ import pytest
 
 from chaos.promises import Promise
 
-SELECTING_COMMANDS = "list show why logs watch results failures cancel kill retry rerun hold unhold archive delete"
+SELECTING_COMMANDS = "list show why logs watch failures cancel kill retry rerun hold unhold archive delete"
 SELECTIONS = [*SELECTING_COMMANDS.split(), "edit --retries 1", "edit --priority high"]
 #: Commands that take a name, and their exit code without `--strict` if the name is unknown.
 NAMED_COMMANDS = {
     "wait -g {}": 1,
     "wait -q {}": 1,
+    "results -g {}": 1,
+    "results -q {}": 1,
     "pause {}": 1,
     "resume {}": 1,
     "stats -q {}": 0,
