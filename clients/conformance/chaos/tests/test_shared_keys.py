@@ -129,7 +129,9 @@ def test_merge_receives_the_arrays_of_kept_and_new_samples(lifetime, verdict, re
         outcomes = {"expected": 2 * len(samples), "merged": len(user.results("--group", group))}
         verdict.compare(Promise.CONVERGENT_PIPELINES, outcomes, user.take_transcript())
 
-        del samples[choices.choice(list(samples))]
+        # The CLI rejects a table that would prune every key.
+        if len(samples) > 1:
+            del samples[choices.choice(list(samples))]
         samples[choices.choice("abcdefgh")] = round_number + 1
         if round_number % ROUNDS == 1:
             lifetime.age()
