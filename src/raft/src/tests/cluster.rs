@@ -102,7 +102,8 @@ async fn read_with_expired_deadline_does_not_report_no_leader() {
     let leader = cluster.leader().await;
     for _ in 0..100 {
         let read = leader.view(Consistency::Linearizable, 0, Instant::now()).await.err();
-        assert!(matches!(read, None | Some(ReadError::NoResponse)), "{read:?}");
+        // Timers have a resolution of a millisecond, so the read can get as far as any of its stages.
+        assert!(matches!(read, None | Some(ReadError::NoResponse | ReadError::Behind { .. })), "{read:?}");
     }
     cluster.shutdown().await;
 }
