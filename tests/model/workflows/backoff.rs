@@ -4,7 +4,7 @@ use raftq_types::{
     command::LeaseAction::{self, Record, Suspend},
     ids::JobId,
     job::{JobState, Status},
-    workflow::{NewSteps, Receipt, RunReport},
+    workflow::{EmittedValues, NewSteps, Receipt, RunReport},
 };
 
 use crate::harness::{
@@ -16,10 +16,14 @@ use crate::harness::{
 const BACKOFF_MS: u64 = 60_000;
 
 fn fail_payment() -> LeaseAction {
+    fail_payment_with(Receipt::default())
+}
+
+fn fail_payment_with(receipt: Receipt) -> LeaseAction {
     let delay_ms = Some(BACKOFF_MS);
     let failure =
         LeaseAction::Failure { fail_reason: "exception".into(), retryable: None, delay_ms, report: Box::default() };
-    with_receipt(failure, Receipt { retrying: vec!["pay".into()], ..Receipt::default() })
+    with_receipt(failure, Receipt { retrying: vec!["pay".into()], ..receipt })
 }
 
 fn begin_race(replica: &mut Replica) -> JobId {
@@ -37,6 +41,20 @@ fn fail_step_after_unreceived_signal_resumes_at_once() {
     replica.accept(signal(id, "stop", "1", None));
     replica.call(id, fail_payment());
     assert_eq!(replica.status(id), Status::Queued);
+}
+
+#[test]
+fn fail_first_step_beside_another_branch_keeps_the_receipt() {
+    let mut replica = Replica::new();
+    let mut spec = spec();
+    spec.policy.retries = 1;
+    let id = replica.begin_with_outcomes(spec);
+    let emitted = EmittedValues { count: 2, checksum: 0 };
+
+    replica.call(id, fail_payment_with(Receipt { resume: true, emitted, ..Receipt::default() }));
+
+    let stored = replica.job(id).step_state().map(|state| (state.received, state.emitted));
+    assert_eq!(stored, Some((Some(0), Some(emitted))));
 }
 
 #[test]

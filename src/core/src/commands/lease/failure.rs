@@ -256,6 +256,6 @@ fn delay_retry(job: &mut Job, writer: &JobRowWriter, failure: &FailureDetails, f
     let delay_ms = failure.delay_ms.unwrap_or_else(|| attempt::backoff_ms(job, failures));
     attempt::delay(job, writer.clocks.cluster, delay_ms);
     if let Some(receipt) = failure.receipt.filter(|_| !job.is_undoing()) {
-        backoff::assign_to_steps(job, receipt, delay_ms, writer.clocks);
+        backoff::assign_to_steps(job, receipt, delay_ms, writer);
     }
 }

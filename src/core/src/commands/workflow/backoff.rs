@@ -4,12 +4,13 @@
 //! is stored with the step, and the job runs again as soon as any other branch can continue.
 
 use raftq_types::{
-    command::EntryClocks,
     ids::ClusterMs,
     job::Job,
     limits,
     workflow::{Receipt, StepBackoff},
 };
+
+use crate::context::writer::JobRowWriter;
 
 /// Counts the earlier failures of the failing steps again, which the progress of other branches may have reset.
 pub fn restore_failures(job: &mut Job, receipt: &Receipt) {
@@ -21,12 +22,18 @@ pub fn restore_failures(job: &mut Job, receipt: &Receipt) {
 }
 
 /// Moves the delay of a failed attempt from the job to the steps that have failed.
-pub fn assign_to_steps(job: &mut Job, receipt: &Receipt, delay_ms: u64, clocks: EntryClocks) {
+pub fn assign_to_steps(job: &mut Job, receipt: &Receipt, delay_ms: u64, writer: &JobRowWriter) {
     let has_other_steps = job.has_steps() || receipt.resume;
     if receipt.retrying.is_empty() || !has_other_steps {
         return;
     }
 
+    // The job becomes a workflow here, so it had nowhere to store the receipt. Its replay needs that to keep new values.
+    if writer.rules.workflows_keep_history && job.step_state().is_none() {
+        job.step_state_mut().advance(receipt.received, receipt.emitted);
+    }
+
+    let clocks = writer.clocks;
     let until = clocks.cluster.after(delay_ms);
     let failures = job.current_op().runs().retries_used;
     let backoffs = &mut job.step_state_mut().backoffs;
