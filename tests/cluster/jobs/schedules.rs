@@ -257,7 +257,7 @@ fn create_schedule_outside_utc_needs_a_zone_for_an_hour_or_a_day() {
         assert_eq!(output.code, 2, "{cron}");
         assert!(output.stderr.contains("`--time-zone Europe/London`"), "{}", output.stderr);
     }
-    for flags in ["'*/5 * * * *'", "@hourly", "@daily --time-zone UTC"] {
+    for flags in ["'*/5 * * * *'", "'0 */1 * * *'", "'0 0-23 * * *'", "@hourly", "@daily --time-zone UTC"] {
         assert_eq!(create("Europe/London", flags).code, 0, "{flags}");
     }
     assert_eq!(create("Etc/UTC", "@daily").code, 0);

@@ -169,7 +169,8 @@ impl AddArgs {
     /// A crontab and every other flag mean local time, whereas the cluster's default is UTC.
     fn check_time_zone(&self) -> Result<(), CliError> {
         let Some(cron) = self.cron.as_deref().filter(|_| self.time_zone.is_none()) else { return Ok(()) };
-        let is_hourly = cron == "@hourly" || cron.split_whitespace().skip(1).eq(["*"; 4]);
+        let fields: Vec<_> = cron.split_whitespace().collect();
+        let is_hourly = matches!(fields[..], ["@hourly"] | [_, "*" | "*/1" | "0-23", "*", "*", "*"]);
         if is_hourly || units::reference_time().is_utc() {
             return Ok(());
         }
