@@ -68,6 +68,9 @@ const WORKER_THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 const RESOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for blocking calls at shutdown. Calls that are still blocked terminate with the process.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+/// Idle threads take turns, so with tokio's 10 seconds, even a light load keeps every thread that a burst has started.
+/// The allocator holds one or two megabytes of free memory for each.
+const IDLE_THREAD_LIFETIME: Duration = Duration::from_millis(100);
 
 /// Runs a node until it receives SIGTERM or SIGINT, is removed from its cluster, or fails.
 ///
@@ -136,7 +139,11 @@ fn request_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let configured = std::env::var(WORKER_THREADS_VARIABLE).ok().and_then(|threads| threads.parse().ok());
     let default = (cores / CORES_PER_WORKER_THREAD).max(WORKER_THREADS_MIN).min(cores);
     let threads = configured.unwrap_or(default).max(1);
-    tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()
+    tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(threads)
+        .thread_keep_alive(IDLE_THREAD_LIFETIME)
+        .enable_all()
+        .build()
 }
 
 /// Turns huge pages off for this process. With them, the kernel clears 2 MiB when the first byte is touched, and on a
