@@ -172,6 +172,21 @@ def test_replay_sends_value_of_branch_that_overtakes_another(scenario: Scenario)
 
 
 @pytest.mark.only("python", "python-process", "typescript")
+def test_replay_after_first_step_failed_sends_values_of_unfinished_branch(scenario: Scenario) -> None:
+    deploy = {"if": str(scenario.release_file), "then": [{"emit": "new"}], "else": [{"emit": "old"}] * 2}
+    branches = [[{"pause": str(scenario.release_file)}, {"emit": "end"}], [{"run": "draft", "fail": "retryable"}]]
+    job_id = enqueue(scenario, deploy, {"parallel": branches}, retries=1, backoff={"base_ms": DAY_MS, "cap_ms": DAY_MS})
+    first = scenario.worker(pending_work_ms=DAY_MS)
+    first.wait_for_events("started", 2)
+    first.close()
+    scenario.evict_first_worker()
+
+    scenario.release()
+    scenario.worker(pending_work_ms=100)
+    assert list(dict.fromkeys(values_until_end(scenario, job_id))) == ["old", "new", "end"]
+
+
+@pytest.mark.only("python", "python-process", "typescript")
 def test_replay_after_worker_without_receipts_withholds_no_value(scenario: Scenario) -> None:
     job_id = enqueue(scenario, {"emit": "begin"}, {"run": "charge"}, {"wait": "approval"}, {"emit": "end"})
     suspend_as_released_worker(scenario, job_id, [{"name": "charge", "type": "run"}])
