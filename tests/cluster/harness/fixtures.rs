@@ -42,8 +42,9 @@ impl Archive {
 
     /// Waits until no other test uses the archive's addresses.
     pub fn lock(self) -> File {
-        let lock = File::create(env::temp_dir().join(format!("raftq-{}.lock", self.host())));
-        let lock = lock.expect("a file can be created");
+        // Another user's run can have left the file, which is then only readable.
+        let path = env::temp_dir().join(format!("raftq-{}.lock", self.host()));
+        let lock = File::open(&path).or_else(|_| File::create(&path)).expect("a file can be created");
         lock.lock().expect("a file can be locked");
         lock
     }
