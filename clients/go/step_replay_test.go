@@ -91,7 +91,7 @@ func TestReplay_TimerHasWonAgainstAStep_TakesTheSamePath(t *testing.T) {
 func TestWaitFor_DeadlineBeyondThePendingWorkTimeout_Expires(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)
-	e.workOnFlowsWith(time.Millisecond, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
+	e.workOnFlowsWith(time.Nanosecond, func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 		defer cancel()
 		return fmt.Sprint(waitFor(ctx, "approval")), nil

@@ -82,6 +82,8 @@ func (r *workflowRun) considerSuspension() {
 		return
 	}
 
+	// The clock is read first, so that a stall cannot use up a period that starts now.
+	now := time.Now()
 	due := r.lingersUntil()
 	switch {
 	case len(r.abandonments) > 0 && !r.holdsSteps():
@@ -93,7 +95,7 @@ func (r *workflowRun) considerSuspension() {
 	case r.mustResume, r.isStopping() && r.isInDoubt():
 		r.requeue()
 	case len(r.newWaits) > 0 && !r.defersWaits():
-	case !time.Now().Before(due):
+	case !now.Before(due):
 		r.received = r.delivered
 		r.suspend()
 	default:
