@@ -52,11 +52,14 @@ impl ClockConsensus {
     /// Merges the members' responses into the known readings. `logged` is the newest timestamp in the log.
     pub fn compare(&self, readings: BTreeMap<u64, i64>, voters: BTreeSet<u64>, own: i64, logged: i64) -> Self {
         // A silent member keeps its last reading, so that a wrong clock gains no weight when that member goes down.
-        let responders = readings.keys().copied().collect();
+        let responders: BTreeSet<u64> = readings.keys().copied().collect();
         let mut members = self.members.clone();
         members.extend(readings);
 
-        let clocks: Vec<i64> = voters.iter().filter_map(|id| members.get(id).copied()).collect();
+        // That reading can only uphold the agreed time, because a wrong clock may have been corrected since.
+        let upholds = |clock: i64| self.agreed.is_none_or(|agreed| !exceeds_skew_limit(clock, agreed));
+        let reading = |id: &u64| members.get(id).copied().filter(|clock| responders.contains(id) || upholds(*clock));
+        let clocks: Vec<i64> = voters.iter().filter_map(reading).collect();
         let majority = majority_median(&clocks, voters.len());
         let agreed = majority.or(self.agreed);
         let time = agreed.unwrap_or_else(|| most_plausible_clock(&clocks, own, logged));
@@ -176,6 +179,16 @@ mod tests {
         let jumped = both.compare([(1, 0), (2, HOUR)].into(), (1..=2).collect(), 0, 0);
         assert!(jumped.majority.is_none(), "{jumped:?}");
         assert_eq!(jumped.time, 0, "{jumped:?}");
+    }
+
+    #[test]
+    fn unreachable_member_does_not_help_to_move_the_time() {
+        let all = compared(&ClockConsensus::default(), &[Some(0), Some(HOUR), Some(0)], 0);
+        let one_more = compared(&all, &[Some(HOUR), None, Some(0)], 0);
+        assert_eq!((one_more.majority, one_more.time), (None, 0));
+
+        let confirmed = compared(&one_more, &[Some(HOUR), Some(HOUR), Some(0)], 0);
+        assert_eq!(confirmed.time, HOUR);
     }
 
     #[test]
