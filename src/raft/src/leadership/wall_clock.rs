@@ -2,9 +2,9 @@
 //! (docs/operations/runbooks.md, A clock is wrong).
 //!
 //! Every node compares its clock with the other members' clocks, and the leader does so once per second. The agreed
-//! time is the time that a majority of the voters reports. An unreachable voter is represented by its last reading, so
-//! a wrong clock gains no weight when other voters go down. Each clock is stored as an offset from this node's
-//! monotonic clock, which never jumps.
+//! time is the time that a majority of the voters reports. An unreachable voter's last reading counts while it upholds
+//! the agreed time, so a wrong clock gains no weight when other voters go down, and a stale reading cannot move the
+//! time. Each clock is stored as an offset from this node's monotonic clock, which never jumps.
 //!
 //! - After a comparison, [`Clock::wall_ms`] returns the agreed time, even if this node's own clock is wrong. Entry
 //!   timestamps and token expiration use that time.

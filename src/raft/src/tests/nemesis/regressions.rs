@@ -22,6 +22,19 @@ const REGRESSIONS: &[(u64, &[NemesisAction])] = &[
             NemesisAction::DamageBlock(1, 60),
         ],
     ),
+    // One wrong clock and the stale reading of a stopped node moved the time by three days, so retention deleted jobs.
+    (
+        3_143_368_609,
+        &[
+            NemesisAction::SetClock(10, 4320),
+            NemesisAction::Start(9),
+            NemesisAction::Upgrade(9),
+            NemesisAction::Halt(7),
+            NemesisAction::Transfer(3),
+            NemesisAction::SetClock(6, 4320),
+            NemesisAction::Replace(4),
+        ],
+    ),
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
