@@ -118,6 +118,20 @@ def test_failure_group_with_varying_status_lists_and_retries_each_variant(page: 
     page.see_jobs(*reversed(jobs))
 
 
+def test_retry_button_stays_with_its_variant_when_another_overtakes_it(page: Page, node: Node) -> None:
+    for status in (503, 503, 503, 410, 410, 429):
+        node.submit_failure(f"status code {status}")
+    page.open()
+    page.see(".variants", "2 jobs: status code 410", "1 job: status code 429")
+    page.browser.run("test.button = document.querySelectorAll('.variants button')[1]")
+
+    for _ in range(3):
+        node.submit_failure("status code 429")
+    page.see(".variants", "4 jobs: status code 429")
+
+    assert "status code 410" in page.browser.run("return test.button.parentElement.textContent")
+
+
 def test_cancel_failure_group_needs_explicit_confirmation(page: Page, node: Node) -> None:
     jobs = [node.submit_failure(f"port {port} refused") for port in (17, 4711)]
     page.open()

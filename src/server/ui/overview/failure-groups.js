@@ -54,7 +54,12 @@ export function variantList({ count: total, variants = [] }, decorate = (_, text
     "div.variants",
     {},
     variants.map((variant) =>
-      h("p.dim", {}, `${count(variant.count, "job")}: `, decorate(variant, h("code", {}, variant.text))),
+      h(
+        "p.dim",
+        { "data-key": variant.text },
+        `${count(variant.count, "job")}: `,
+        decorate(variant, h("code", {}, variant.text)),
+      ),
     ),
     others > 0 && h("p.dim", {}, `${count(others, "job")}: other variants`),
   );
