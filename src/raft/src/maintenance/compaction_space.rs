@@ -7,7 +7,11 @@ use tokio::time::sleep;
 
 use crate::{fatal::FatalError, node_core::NodeCore, storage::SMALLEST_DISK_BYTES};
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A reader that waits for its client keeps the input of every compaction, so a series of compactions can fill a disk as
+/// fast as it writes. With one millisecond between checks per this many free bytes, 1 GB/s takes only a quarter of them.
+const FREE_BYTES_PER_MS: u64 = 4 << 20;
+const CHECK_INTERVAL_MS_MIN: u64 = 10;
+const CHECK_INTERVAL_MS_MAX: u64 = 1_000;
 
 impl NodeCore {
     /// Runs until the node stops. This is separate from the compaction of garbage, which can take minutes.
@@ -18,9 +22,15 @@ impl NodeCore {
 
         while !self.fatal_error.is_set() {
             let core = Arc::clone(&self);
+            let checking = self.blocking.spawn_blocking(move || {
+                let free_bytes = core.free_bytes();
+                core.limit_compactions(free_bytes);
+                free_bytes
+            });
             // The task fails only if the node is stopping.
-            drop(self.blocking.spawn_blocking(move || core.limit_compactions()).await);
-            sleep(CHECK_INTERVAL).await;
+            let free_bytes = checking.await.unwrap_or(u64::MAX);
+            let interval_ms = (free_bytes / FREE_BYTES_PER_MS).clamp(CHECK_INTERVAL_MS_MIN, CHECK_INTERVAL_MS_MAX);
+            sleep(Duration::from_millis(interval_ms)).await;
         }
     }
 
@@ -36,10 +46,10 @@ impl NodeCore {
         disk.map_or(u64::MAX, |disk| disk.free)
     }
 
-    fn limit_compactions(&self) {
+    fn limit_compactions(&self, free_bytes: u64) {
         let store = self.replica.store();
         let was_compacting = store.is_compacting();
-        let shortage = match store.limit_compactions(self.free_bytes()) {
+        let shortage = match store.limit_compactions(free_bytes) {
             Ok(shortage) => shortage,
             Err(error) => return self.fatal_error.set(FatalError::from_storage_error(&error)),
         };

@@ -12,6 +12,15 @@ use super::{
 
 /// The readahead size for scans of an entire family.
 const READ_AHEAD_BYTES: usize = 1 << 20;
+/// A scan checks whether the family's files have changed after this many bytes or rows.
+const CHECK_BYTES: usize = 1 << 20;
+const CHECK_ROWS: usize = 1024;
+
+#[derive(Clone, Copy)]
+enum Order<'a> {
+    AscendingFrom(&'a [u8]),
+    Descending,
+}
 
 /// A point-in-time view of a store.
 pub struct StoreSnapshot {
@@ -45,7 +54,7 @@ impl StoreSnapshot {
         family: ColumnFamilySpec,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        self.walk(family, uncached_read_options(), &[], visit)
+        self.walk(family, &uncached_read_options, Order::AscendingFrom(&[]), visit)
     }
 
     /// Like [`StoreSnapshot::scan_all`], but starts at `from`.
@@ -55,9 +64,12 @@ impl StoreSnapshot {
         from: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        let mut options = ReadOptions::default();
-        options.fill_cache(false);
-        self.walk(family, options, from, visit)
+        let options = || {
+            let mut options = ReadOptions::default();
+            options.fill_cache(false);
+            options
+        };
+        self.walk(family, &options, Order::AscendingFrom(from), visit)
     }
 
     /// Passes the entries of `family` in `from..to` to `visit`, in order, until `visit` returns false. Tombstones at or
@@ -69,9 +81,12 @@ impl StoreSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_upper_bound(to);
-        self.walk(family, options, from, visit)
+        let options = || {
+            let mut options = ReadOptions::default();
+            options.set_iterate_upper_bound(to);
+            options
+        };
+        self.walk(family, &options, Order::AscendingFrom(from), visit)
     }
 
     /// Like [`StoreSnapshot::scan_to`], but in descending order.
@@ -82,18 +97,13 @@ impl StoreSnapshot {
         to: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(to);
-        let mut entries = self.snapshot.raw_iterator_cf_opt(self.store.handle(family), options);
-        entries.seek_to_last();
-        while let Some((key, value)) = entries.item() {
-            if !visit(key, value) {
-                return Ok(());
-            }
-            entries.prev();
-        }
-        entries.status().map_err(|e| self.store.error(&e))
+        let options = || {
+            let mut options = ReadOptions::default();
+            options.set_iterate_lower_bound(from);
+            options.set_iterate_upper_bound(to);
+            options
+        };
+        self.walk(family, &options, Order::Descending, visit)
     }
 
     /// Passes the entries of `family` whose key starts with `prefix` to `visit`, in order and starting at `from`, until
@@ -106,18 +116,53 @@ impl StoreSnapshot {
         from: &[u8],
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        self.walk(family, prefix_read_options(prefix), from, visit)
+        self.walk(family, &|| prefix_read_options(prefix), Order::AscendingFrom(from), visit)
     }
 
+    /// An iterator keeps every file that compactions replace while it exists, which can fill the disk. A long scan
+    /// therefore continues with a new iterator once the files have changed.
     fn walk(
         &self,
         family: ColumnFamilySpec,
-        options: ReadOptions,
-        from: &[u8],
+        options: &dyn Fn() -> ReadOptions,
+        order: Order<'_>,
         visit: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        let entries = self.snapshot.raw_iterator_cf_opt(self.store.handle(family), options);
-        walk(entries, from, visit).map_err(|e| self.store.error(&e))
+        let open = || self.snapshot.raw_iterator_cf_opt(self.store.handle(family), options());
+        let mut entries = open();
+        match order {
+            Order::AscendingFrom(key) => entries.seek(key),
+            Order::Descending => entries.seek_to_last(),
+        }
+
+        // The version is unknown at first, so that short scans need not ask for it.
+        let mut version = None;
+        let mut rows = 0;
+        let mut bytes = 0;
+        while let Some((key, value)) = entries.item() {
+            if rows >= CHECK_ROWS || bytes >= CHECK_BYTES {
+                rows = 0;
+                bytes = 0;
+                let current = self.store.property(family, "rocksdb.current-super-version-number");
+                if version.replace(current) != Some(current) {
+                    let mut successor = open();
+                    successor.seek(key);
+                    entries = successor;
+                    continue;
+                }
+            }
+
+            if !visit(key, value) {
+                return Ok(());
+            }
+            rows += 1;
+            bytes += value.len();
+            match order {
+                Order::AscendingFrom(_) => entries.next(),
+                Order::Descending => entries.prev(),
+            }
+        }
+        entries.status().map_err(|e| self.store.error(&e))
     }
 }
 
@@ -244,6 +289,49 @@ mod tests {
         assert_eq!(rows, 5_000 + 10_000 + 10_000);
         assert!(cached_bytes < 100_000, "{cached_bytes} bytes of what was read once are kept");
         assert!(store.usage().cache_bytes - before > 2_000_000, "another scan would have filled it");
+    }
+
+    #[test]
+    fn long_scan_releases_compacted_files_and_keeps_its_view() {
+        const COUNT: u8 = 100;
+        for is_ascending in [true, false] {
+            let directory = tempfile::tempdir().unwrap();
+            let store = Arc::new(Store::open(directory.path(), &[ROWS]).unwrap());
+            let write_all = |value: &[u8]| {
+                let mut batch = Batch::new();
+                (0..COUNT).for_each(|number| batch.put(ROWS, [number], value));
+                store.write(batch).unwrap();
+                store.flush().unwrap();
+            };
+            let old_value = vec![7; CHECK_BYTES / 10];
+            write_all(&old_value);
+            let files = store.db().live_files().unwrap();
+            let old_file = directory.path().join(files[0].name.trim_start_matches('/'));
+
+            let pinned = store.pin();
+            let mut keys = Vec::new();
+            let mut is_kept = true;
+            let mut visit = |key: &[u8], value: &[u8]| {
+                keys.push(key[0]);
+                assert!(value == old_value, "row {key:?} has changed");
+                if keys.len() == usize::from(COUNT / 2) {
+                    write_all(b"new");
+                    store.compact(ROWS, &(vec![0]..vec![COUNT]));
+                    assert!(old_file.exists());
+                }
+                is_kept = old_file.exists();
+                true
+            };
+            if is_ascending {
+                pinned.scan_all(ROWS, &mut visit).unwrap();
+            } else {
+                pinned.scan_reverse(ROWS, &[0], &[COUNT], &mut visit).unwrap();
+                keys.reverse();
+            }
+
+            assert_eq!(keys, Vec::from_iter(0..COUNT));
+            assert!(!is_kept, "the scan kept the compacted file to its end");
+        }
     }
 
     /// The number of rows that a scan returned, and of deleted entries that it read past.
