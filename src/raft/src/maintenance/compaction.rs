@@ -106,15 +106,15 @@ impl CompactionTask {
     /// false if that takes too long.
     async fn wait_for_pins(&self, store: &Store) -> bool {
         // The rows at the last hash mark stay pinned until the next mark, which never comes in an idle cluster. Releasing
-        // them can skip this node in one comparison of rows.
+        // them can skip this node in one comparison of rows, which matters less than a disk that fills up meanwhile.
         let next_mark_wait = self.core.options.raft.hash_interval + 2 * CHECK_INTERVAL;
         let next_mark = async {
-            if !self.is_requested {
-                drop(timeout(next_mark_wait, self.pins_released(store)).await);
+            while !self.is_requested && store.has_pin_before(self.deleted_at) && !self.core.is_short_of_space() {
+                sleep(PIN_POLL_INTERVAL).await;
             }
         };
         tokio::select! {
-            () = next_mark => {}
+            _ = timeout(next_mark_wait, next_mark) => {}
             // The next check handles the request.
             () = self.core.compaction.requested.notified() => self.core.compaction.requested.notify_one(),
         }

@@ -278,6 +278,23 @@ async fn store_is_flushed_when_disk_is_low() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compaction_on_low_disk_does_not_wait_for_next_hash_mark() {
+    let disk_reserve = Some(crate::storage::DiskReserve(u64::MAX));
+    let options = RaftOptions { disk_reserve, hash_interval: Duration::from_secs(3_600), ..RaftOptions::for_tests() };
+    let cluster = TestCluster::bootstrapped(1, options).await;
+    let leader = cluster.leader().await;
+    let replica = &leader.core().replica;
+    let index = leader.propose(tick(), test_deadline()).await.unwrap().index;
+    replica.set_rows_at_mark(Some(crate::state::replica::MarkedRows { index, rows: Arc::new(replica.store().pin()) }));
+
+    leader.propose(tick(), test_deadline()).await.unwrap();
+    replica.record_deleted_jobs(std::iter::once(JobId(1)));
+
+    wait_until("the rows at the mark are released", async || replica.rows_at_mark().is_none()).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_snapshot_is_canceled() {
     let cluster =
         TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
