@@ -43,7 +43,7 @@ func (r *workflowRun) decideChange(ctx context.Context, name string) (bool, erro
 	marker.step.isInternal = true
 
 	r.mu.Lock()
-	hasPassed := !r.hasEnded() && len(r.uncalled) > 0 && r.history.steps[marker.step.Name] == nil
+	hasPassed := !r.hasEnded() && len(r.uncalled) > 0 && !r.uncalled[marker.step.Name]
 	r.unlock()
 	if hasPassed {
 		return false, nil

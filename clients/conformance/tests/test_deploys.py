@@ -92,6 +92,23 @@ def test_marked_change_survives_rollback_and_charges_once(scenario: Scenario) ->
     assert [name for worker in workers for name in step_names(worker, newer)] == ["authorize", "capture", "ship"]
 
 
+# Rust stores the marker without starting a step.
+@pytest.mark.only("python", "python-process", "typescript", "go")
+def test_marked_change_that_was_interrupted_takes_the_new_path(scenario: Scenario) -> None:
+    job_id = enqueue(scenario, {"changed": "split", "then": [{"run": "authorize"}], "else": [CHARGE]})
+    claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True}
+    (grant,) = scenario.cluster.request("POST", "/v1/claim", claim | {"steps": True, "step_outcomes": True})["jobs"]
+    start = {"do": "record", "running": [{"name": "changed(split)"}], "reached": 0, "receipt": {"received": 0}}
+    for call in (start, {"do": "release", "cause": "interrupted"}):
+        item = {"job": job_id, "lease": grant["lease"], **call}
+        assert scenario.cluster.request("POST", "/v1/leases", {"items": [item]})["results"][0]["ok"]
+
+    worker = scenario.worker()
+
+    result_of(scenario, job_id)
+    assert step_names(worker, job_id) == ["authorize"]
+
+
 def test_operator_repairs_diverged_job_by_accepting_code_or_retrying_from_step(scenario: Scenario) -> None:
     program = [CHARGE, deploy(scenario, [{"run": "audit"}], [{"run": "review"}]), APPROVAL, SHIP]
     accepted, restarted = jobs = [enqueue(scenario, *program) for _ in range(2)]
