@@ -43,7 +43,8 @@ func (r *workflowRun) decideChange(ctx context.Context, name string) (bool, erro
 	marker.step.isInternal = true
 
 	r.mu.Lock()
-	hasPassed := !r.hasEnded() && len(r.uncalled) > 0 && !r.uncalled[marker.step.Name]
+	hasMarker := r.history.steps[marker.step.Name] != nil || r.uncalled[marker.step.Name]
+	hasPassed := !r.hasEnded() && len(r.uncalled) > 0 && !hasMarker
 	r.unlock()
 	if hasPassed {
 		return false, nil
