@@ -5,9 +5,9 @@ use std::{env, path::PathBuf};
 use super::skip::{Tier, skip};
 
 /// The commit of the latest release. `scripts/lib/releases` lists all releases.
-pub const LATEST_RELEASE: &str = "c0f1c4f";
+pub const LATEST_RELEASE: &str = "71a590e";
 /// The newest feature level of the latest release.
-pub const LATEST_RELEASE_LEVEL: u32 = 15;
+pub const LATEST_RELEASE_LEVEL: u32 = 16;
 
 /// Returns the cached binary of a release. If the binary is missing, reports the test as skipped and returns `None`.
 pub fn released_program(commit: &str) -> Option<PathBuf> {
