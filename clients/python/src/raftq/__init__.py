@@ -77,7 +77,7 @@ else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-__version__ = "0.16.0"
+__version__ = "0.17.0"
 
 __all__ = [
     "Aborted",
