@@ -1,6 +1,5 @@
 """The Queues and Groups views."""
 
-import pytest
 from cluster import Node
 from page import Page, row
 
@@ -95,13 +94,12 @@ def test_list_groups_puts_active_first_and_finds_by_prefix(page: Page, node: Nod
     page.see(".page-header input:focus")
 
 
-@pytest.mark.parametrize(("code", "status", "cause"), [("forbidden", 403, "read role"), ("busy", 503, "upgraded")])
-def test_show_groups_without_counters_explains_and_lists_jobs(page: Page, node: Node, code: str, status: int, cause: str) -> None:
+def test_show_groups_without_permission_explains_and_lists_jobs(page: Page, node: Node) -> None:
     job = node.submit_delayed(groups=["render"])
     page.open("cluster")
-    page.stub("/v1/groups", {"error": {"code": code, "message": "rejected"}}, status)
+    page.stub("/v1/groups", {"error": {"code": "forbidden", "message": "rejected"}}, 403)
     page.open("groups")
-    page.see(".empty", "Cannot list groups", cause)
+    page.see(".empty", "Cannot list groups", "read role")
     page.search("group:render")
     page.see_jobs(job)
 

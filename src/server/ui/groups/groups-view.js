@@ -12,13 +12,7 @@ const GROUPS_PER_STEP = 50;
 /** The most groups in one response. */
 const PAGE_SIZE = 1000;
 
-/** @type {Record<string, string>} Why the server cannot list groups, by error code. */
-const UNAVAILABLE = {
-  forbidden: "Listing groups requires a token with the read role.",
-  busy: "Groups can be listed once all members have been upgraded.",
-};
-
-/** @typedef {{ groups: Group[], isComplete: boolean, unavailable?: string }} GroupList */
+/** @typedef {{ groups: Group[], isComplete: boolean, isForbidden?: boolean }} GroupList */
 
 /** @returns {View} */
 export function groupsView() {
@@ -73,9 +67,8 @@ async function loadGroups(prefix) {
     ];
     return { groups, isComplete: all.next === null };
   } catch (error) {
-    const unavailable = error instanceof Refusal && UNAVAILABLE[error.code ?? ""];
-    if (!unavailable) throw error;
-    return { groups: [], isComplete: true, unavailable };
+    if (!(error instanceof Refusal && error.code === "forbidden")) throw error;
+    return { groups: [], isComplete: true, isForbidden: true };
   }
 }
 
@@ -91,10 +84,11 @@ function fetchGroups(params) {
  * @param {GroupList} list
  * @param {string} prefix
  */
-function explainEmptyList({ unavailable }, prefix) {
-  if (unavailable) {
+function explainEmptyList({ isForbidden }, prefix) {
+  if (isForbidden) {
+    const cause = h("p", {}, "Listing groups requires a token with the read role.");
     const hint = h("p", {}, "To list a group's jobs, search for ", h("code", {}, "group:NAME"), ".");
-    return emptyState("warning", "Cannot list groups", h("p", {}, unavailable), hint);
+    return emptyState("warning", "Cannot list groups", cause, hint);
   }
   if (prefix) return emptyState("search", "No matching groups");
   return emptyState(

@@ -27,7 +27,7 @@ export const isStopped = (job) => RESTARTABLE_STATUSES.includes(job.status);
 export const isUndo = ({ name }) => name.startsWith("undo(");
 
 /**
- * A worker of the previous release compensates instead.
+ * A workflow from before undos existed can be compensating instead.
  * @param {Workflow} workflow
  */
 export const isUndoing = (workflow) => Boolean(workflow.undoing || workflow.compensating);

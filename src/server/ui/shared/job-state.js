@@ -49,7 +49,7 @@ export function jobBadge(job) {
 }
 
 /**
- * Returns the ID of the workflow's latest job, if this job has continued. Older nodes report only the next job.
+ * Returns the ID of the workflow's latest job, if this job has continued, or of the next job if the latest is deleted.
  * @param {Job} job
  * @returns {number | undefined}
  */

@@ -65,7 +65,7 @@ async function fetchWorkers(jobs) {
 }
 
 /**
- * Returns the queues that an external worker declares. An older worker may list them in its metadata, among any values.
+ * Returns the queues that an external worker declares. The autoscaler lists them only in its metadata.
  * @param {RegisteredWorker} worker
  */
 export function reportedQueues(worker) {
