@@ -14,7 +14,7 @@ def test_tabs_mixed_jobs_show_server_counts_without_scanning(page: Page, node: N
     failed = [node.submit_failure("boom", name="apple"), node.submit_failure("boom", on_failure="error")]
     node.wait_for("running", node.submit(sleep=3600))
     held, canceled, scheduled = (node.submit_delayed(name="apple") for _ in range(3))
-    node.act("bury", held)
+    node.act("hold", held)
     node.act("cancel", canceled)
     retrying = node.submit(shell="echo 503 >&2; exit 7", retries=1, backoff={"base_ms": HOUR_MS, "cap_ms": HOUR_MS})
     node.wait_for("delayed", retrying)
@@ -178,7 +178,7 @@ def test_retry_mixed_selection_leaves_delayed_and_held_jobs(page: Page, node: No
     failed = node.submit_failure("boom")
     delayed = node.submit_delayed()
     held = node.submit_delayed()
-    node.act("bury", held)
+    node.act("hold", held)
     page.open("jobs")
 
     page.click("thead input")
@@ -268,10 +268,10 @@ def test_list_long_error_and_id_are_not_cut_off(page: Page, node: Node) -> None:
 def test_refresh_without_interaction_adds_older_job_that_enters_status(page: Page, node: Node) -> None:
     page.requests_refreshes = False
     older, newer = node.submit_delayed(), node.submit_delayed()
-    node.act("bury", newer)
+    node.act("hold", newer)
     page.open("jobs?state=on_hold")
     page.see_jobs(newer)
-    node.act("bury", older)
+    node.act("hold", older)
     page.see_jobs(newer, older)
 
 

@@ -39,7 +39,7 @@ OLD_VOCABULARY = re.compile(
 def jobs_in_every_status(node: Node) -> None:
     failed = node.submit_failure(r"\033[31merror\033[0m: no such column", name="extract", groups=["nightly"])
     node.submit_after(failed, name="load", groups=["nightly"])
-    node.act("bury", node.submit_delayed())
+    node.act("hold", node.submit_delayed())
     node.act("cancel", node.submit_delayed())
 
     node.request("PUT", "schedules/report", {"cron": "0 0 29 2 *", "spec": {"sleep": 0}})

@@ -27,7 +27,7 @@ def test_open_empty_cluster_explains_first_job(page: Page) -> None:
 def test_count_held_job_is_not_failed(page: Page, node: Node) -> None:
     node.submit_failure("boom")
     held = node.submit_delayed()
-    node.act("bury", held)
+    node.act("hold", held)
     node.submit_all([{"sleep": 0, "queue": "idle"}] * 3)
 
     page.open()
@@ -151,7 +151,7 @@ def test_cancel_failure_group_needs_explicit_confirmation(page: Page, node: Node
 def test_retry_all_failed_skips_held_jobs(page: Page, node: Node) -> None:
     jobs = [node.submit_failure("boom", code) for code in (41, 42)]
     held = node.submit_failure("boom", 43)
-    node.act("bury", held)
+    node.act("hold", held)
     page.open()
     page.click("button", "Retry all failed")
     page.confirm("Retry 2 jobs")
@@ -308,7 +308,7 @@ def test_retry_failure_group_skips_job_held_during_dialog(page: Page, node: Node
     page.click(".failure button", "Retry")
     page.see("dialog", "Retry 2 jobs?")
 
-    node.act("bury", held)
+    node.act("hold", held)
     page.confirm("Retry 2 jobs")
 
     page.see("#notice", f"Job {failed} queued for retry", "Skipped 1 job")

@@ -15,7 +15,7 @@ def test_cancel_job_with_dependents_lists_them_and_undo_restores_all(page: Page,
     second = node.submit_after(first, name="transform")
     delayed = node.submit_after(second, name="load", delay_ms=HOUR_MS)
     held = node.submit_after(second, name="report")
-    node.act("bury", held)
+    node.act("hold", held)
     cleanup = node.submit(sleep=0, name="cleanup", depends=[[first, ["success", "canceled"]]])
     jobs = (first, second, delayed, held)
     before = node.field("status", *jobs), wait_codes(node, *jobs)
@@ -169,7 +169,7 @@ def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page,
     page.expect(lambda: page.browser.run(EDGES), edges)
     assert not [path for path in page.browser.run("return test.requests") if "filter=" in path]
 
-    node.act("kick", blocker)
+    node.act("retry", blocker)
     node.wait_for("success", sales, finance)
     page.open(f"jobs/{load}")
     page.expect(lambda: len(page.browser.texts(".graph-node.succeeded")), 6)
@@ -179,7 +179,7 @@ def test_draw_pipeline_has_exactly_declared_edges_also_when_finished(page: Page,
 def test_undo_cancel_of_held_dependent_restores_hold(page: Page, node: Node) -> None:
     first = node.submit_delayed()
     held = node.submit_after(first)
-    node.act("bury", held)
+    node.act("hold", held)
     page.open("jobs")
 
     page.click("thead input")
