@@ -20,9 +20,8 @@ from .report import print_progress
 
 NODES = 3
 START_SECONDS = 120.0
-CURRENT_VERSION = "4.2.5"
 TOOLCHAINS = pathlib.Path(__file__).resolve().parents[3] / "scripts/lib/toolchains"
-INSTALL_CURRENT = '. "$1"; use_conda_package rabbitmq "rabbitmq-server=$2" || exit; command -v rabbitmq-server'
+INSTALL_CURRENT = '. "$1"; use_conda_package rabbitmq rabbitmq-server || exit; command -v rabbitmq-server'
 # The commands that Debian puts on the PATH are wrappers, which switch to the system's RabbitMQ user.
 DEBIAN_PROGRAMS = pathlib.Path("/usr/lib/rabbitmq/bin")
 DEBIAN_ERLANG_PROGRAMS = pathlib.Path("/usr/bin")
@@ -61,13 +60,13 @@ class RabbitMqCluster:
 def find_installations() -> list[Installation]:
     """Returns conda-forge's release, which is installed into the cache on first use, and Debian's if the machine has it."""
     installations = []
-    command = ["bash", "-ec", INSTALL_CURRENT, "bash", str(TOOLCHAINS), CURRENT_VERSION]
+    command = ["bash", "-ec", INSTALL_CURRENT, "bash", str(TOOLCHAINS)]
     result = subprocess.run(command, stdout=subprocess.PIPE, text=True)
     if result.returncode == 0:
         programs = pathlib.Path(result.stdout.strip()).parent
         installations.append(Installation(programs, programs))
     else:
-        print_progress(f"skipping RabbitMQ {CURRENT_VERSION}: cannot install it with micromamba")
+        print_progress("skipping the current release of RabbitMQ: cannot install it with micromamba")
     if (DEBIAN_PROGRAMS / "rabbitmq-server").exists():
         installations.append(Installation(DEBIAN_PROGRAMS, DEBIAN_ERLANG_PROGRAMS))
     else:
