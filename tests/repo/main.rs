@@ -8,6 +8,7 @@ mod lint;
 mod openapi_compat;
 mod security_claims;
 mod source;
+mod stages;
 mod systemd_units;
 mod version;
 mod workspace;
