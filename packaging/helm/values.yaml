@@ -22,7 +22,7 @@ clusterDomain: cluster.local
 # The listen address of the nodes. An IPv6-only cluster requires "[::]".
 listen: 0.0.0.0
 # Disables the features of a new version, so that you can roll back: docs/operations/upgrades.md, "Pin the feature level"
-# The lowest level is 15.
+# The lowest level is 16.
 featureLevelMax: null
 # An upgrade that restarts the nodes fails unless all of them are ready. true disables this check until you reset it.
 # To skip the check only once, use `helm upgrade --no-hooks`.

@@ -1,8 +1,8 @@
 {{- if lt (int .Values.replicas) (int .Values.founders) }}
 {{- fail "replicas: there must be at least as many nodes as founders, or the cluster can't form" }}
 {{- end }}
-{{- if and (not (kindIs "invalid" .Values.featureLevelMax)) (lt (int .Values.featureLevelMax) 15) }}
-{{- fail "featureLevelMax: nodes serve only level 15 and above; remove the pin or raise it to 15" }}
+{{- if and (not (kindIs "invalid" .Values.featureLevelMax)) (lt (int .Values.featureLevelMax) 16) }}
+{{- fail "featureLevelMax: nodes serve only level 16 and above; remove the pin or raise it to 16" }}
 {{- end }}
 apiVersion: v1
 kind: ConfigMap
