@@ -129,11 +129,6 @@ impl CliError {
         }
     }
 
-    /// Returns whether the cluster rejected the parameter `fields`.
-    pub fn rejects_fields(&self) -> bool {
-        self.rejection().is_some_and(|error| error.details.get("field").is_some_and(|name| name == "fields"))
-    }
-
     pub fn exit(&self) -> ExitKind {
         match self {
             CliError::Client(error) => exit_for_error(error),

@@ -17,7 +17,7 @@ use crate::{
         vocabulary::{describe_error, state_cell},
     },
     parse::{
-        removed,
+        reject,
         selector::{Members, SelectorArgs},
         units::IdRange,
     },
@@ -34,7 +34,7 @@ const COLUMNS: [(&str, ColumnWidth); 4] = [
 const PARAMS_COLUMNS: std::ops::Range<usize> = 3..3;
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("ids", |ids| ids.hide(true).value_parser(removed::reject::<IdRange>).required_unless_present_any(SelectorArgs::PROPERTIES)))]
+#[command(mut_arg("ids", |ids| ids.hide(true).value_parser(reject::<IdRange>)))]
 pub struct ResultsArgs {
     #[command(flatten)]
     select: SelectorArgs,
@@ -87,6 +87,11 @@ struct Totals {
 }
 
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
+    if !args.select.is_by_property() {
+        return Err(CliError::usage(
+            "select jobs with a flag such as --group, or use `raftq inputs` for the dependencies of a job",
+        ));
+    }
     lookup::require_selection(context, &args.select).await?;
 
     let source = Source::select(&args.select);

@@ -1,6 +1,5 @@
 //! State that all commands share: the client, the output and the overall deadline.
 
-mod older_fields;
 mod request;
 
 use std::{borrow::Cow, path::PathBuf, time::Duration};

@@ -11,7 +11,7 @@ use raftq_client::{Call, EndpointCall};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 
-use super::{CliContext, older_fields};
+use super::CliContext;
 use crate::{
     error::CliError,
     requests::{decoded::Decoded, job_json::JobJson},
@@ -36,8 +36,7 @@ impl CliContext {
 
     /// Reads some fields of a job.
     pub async fn read_job(&self, id: u64, fields: &[Field]) -> Result<JobJson, CliError> {
-        let request = |fields: Option<String>| self.request(ShowJob(JobId(id))).query(&JobQuery { fields });
-        Box::pin(older_fields::read(Some(Field::join(fields)), request)).await
+        self.request(ShowJob(JobId(id))).query(&JobQuery { fields: Some(Field::join(fields)) }).send_as().await
     }
 
     /// Reads one page of jobs. `J` is `JobRecord`, or [`JobJson`] if the command prints the node's JSON.
@@ -46,12 +45,8 @@ impl CliContext {
         query: &JobListQuery,
     ) -> Result<JobListResponse<J>, CliError> {
         let wait = Duration::from_millis(query.wait_ms.unwrap_or(0));
-        let request = |fields: Option<String>| {
-            self.request(ListJobs)
-                .query(&JobListQuery { fields, ..query.clone() })
-                .map_call(|call| call.deadline(self.deadline() + wait).waiting(wait))
-        };
-        Box::pin(older_fields::read(query.fields.clone(), request)).await
+        let request = self.request(ListJobs).query(query);
+        request.map_call(|call| call.deadline(self.deadline() + wait).waiting(wait)).send_as().await
     }
 }
 

@@ -149,7 +149,7 @@ pub async fn apply(context: &CliContext, target: &RequiredSelector, action: &Job
         return Box::pin(apply_in_bulk(context, target, action)).await;
     }
     match &*target.selection.ids() {
-        [id] if !action.operation.is_bulk_only() => Box::pin(apply_individually(context, &[*id], action)).await,
+        [id] => Box::pin(apply_individually(context, &[*id], action)).await,
         ids => apply_in_batch(context, ids, action).await,
     }
 }

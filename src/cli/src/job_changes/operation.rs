@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use raftq_api::{
     BulkDo, BulkRequest, CancelRequest, DeleteRequest, HoldRequest, JobId, JobRecord, JobStatus, RetryRequest,
-    endpoints::{ArchiveJob, CancelJob, DeleteJob, EditJob, EditRequest, RetryJob},
+    endpoints::{ArchiveJob, CancelJob, DeleteJob, EditJob, EditRequest, HoldJob, RetryJob, UnholdJob},
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
@@ -47,11 +47,6 @@ pub struct OperationResult {
 }
 
 impl Operation {
-    /// Returns whether the operation needs the bulk route, because nodes of 0.15.0 have no other route for it.
-    pub fn is_bulk_only(&self) -> bool {
-        matches!(self, Self::Hold(_) | Self::Unhold)
-    }
-
     /// Returns the request that applies the operation to the jobs that `select` describes.
     pub fn bulk_request(&self, select: Map<String, Value>) -> BulkRequest {
         let action = match self {
@@ -62,7 +57,7 @@ impl Operation {
         BulkRequest { act: BulkDo::With(action), select, limit: None, after: None, dry_run: false, list_ids: false }
     }
 
-    /// Applies the operation to one job. Panics if the operation is [bulk-only](Self::is_bulk_only).
+    /// Applies the operation to one job.
     pub async fn send(&self, context: &CliContext, id: JobId) -> Result<OperationResult, CliError> {
         let call = match self {
             Self::Archive => context.request(ArchiveJob(id)).into_call(),
@@ -70,11 +65,12 @@ impl Operation {
             Self::Delete(request) => context.request(DeleteJob(id)).body(request).into_call(),
             Self::Edit(request) => context.request(EditJob(id)).body(request).into_call(),
             Self::EditEach(requests) => context.request(EditJob(id)).body(&requests[&id]).into_call(),
+            Self::Hold(request) => context.request(HoldJob(id)).body(request).into_call(),
             Self::Retry => context.request(RetryJob(id)).into_call(),
             Self::RetryFrom(request) | Self::AcceptCode(request) => {
                 context.request(RetryJob(id)).body(request).into_call()
             }
-            Self::Hold(_) | Self::Unhold => unreachable!("this operation needs the bulk route"),
+            Self::Unhold => context.request(UnholdJob(id)).into_call(),
         };
         context.send_json(call?).await
     }

@@ -5,8 +5,12 @@ pub mod field_assignment;
 pub mod implicit_separator;
 pub mod input;
 pub mod period;
-pub mod removed;
 pub mod resources;
 pub mod selector;
 pub mod suggestions;
 pub mod units;
+
+/// The value parser of an argument that a command shares with others, but does not accept itself.
+pub fn reject<T>(_: &str) -> Result<T, &'static str> {
+    Err("this command does not accept it")
+}

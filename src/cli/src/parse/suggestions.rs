@@ -8,16 +8,13 @@ use clap::{
 };
 use raftq_api::{Field, spec::exec_args::format_command_line};
 
-use super::removed;
 use crate::Cli;
 
 /// The message that replaces clap's, if there is a better one.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
 pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
-    // A likely verb is no name of a limit group, so its hint comes first.
     let is_operand = matches!(error.kind(), ErrorKind::InvalidSubcommand | ErrorKind::ValueValidation);
-    let verb_hint = is_operand.then(|| missing_verb_hint(words)).flatten();
-    if let Some(hint) = verb_hint.or_else(|| removed::replacement_hint(error, words)) {
+    if is_operand && let Some(hint) = missing_verb_hint(words) {
         return Some(hint);
     }
 

@@ -30,10 +30,7 @@ pub fn add_source_hint(failure: CliError, global_args: &GlobalArgs) -> CliError 
     match failure {
         CliError::Client(ClientError::Refused(error)) if error.code == ErrorCode::Unauthorized => {
             let source = find_with_source(global_args).ok().flatten().map(|(_, source)| source);
-            let hint = source
-                .map(|source| format!(" (the token is from {source})"))
-                .or_else(unread_file_hint)
-                .unwrap_or_default();
+            let hint = source.map_or_default(|source| format!(" (the token is from {source})"));
             CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &hint, ..error }))
         }
         failure => failure,
@@ -76,12 +73,6 @@ fn parse(text: &str, source: String) -> Result<(Secret, String), CliError> {
 
 fn read_error(path: &Path, error: &io::Error) -> CliError {
     CliError::usage(format!("cannot read a token from {}: {error}", path.display()))
-}
-
-/// Explains why the token that `raftq login` stored up to 0.13.0 is not sent.
-fn unread_file_hint() -> Option<String> {
-    let path = config_directory()?.join("credentials.toml");
-    path.exists().then(|| format!(" (raftq does not read {}; pass its token to `raftq login`)", path.display()))
 }
 
 /// The directory for this user's raftq settings.

@@ -2,54 +2,30 @@
 //!
 //! `tests/fixtures/released/*/cli.txt` has a line for each command and flag, with facts such as the accepted values and the
 //! default. Each fact must still hold, and no flag can have become `required`. The facts are followed by example
-//! commands from that release's documentation, in shell syntax. `cargo test --lib print_cli_surface -- --ignored --nocapture`
-//! prints the facts of the current version.
+//! commands from that release's documentation, in shell syntax. To print the facts of the current version, run
+//! `cargo test --package raftq-cli --lib print_cli_surface -- --ignored --nocapture`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::OsString,
+    fs,
 };
 
 use clap::{Arg, ArgAction, Command, CommandFactory};
 
 use crate::{Cli, parse_words};
 
-const RELEASED: &str = include_str!("../../../../tests/fixtures/released/c0f1c4f/cli.txt");
+const RELEASED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/released/71a590e/cli.txt");
 /// The deliberate breaks: parts of the messages that the comparison would report. Each has an upgrade step in CHANGELOG.md.
-const BREAKS: &[&str] = &[
-    "raftq kick ",
-    "raftq requeue ",
-    "raftq bury ",
-    "raftq priority ",
-    "raftq autoarchive ",
-    " --status is gone",
-    " --forget is gone",
-    " --batch is gone",
-    " --output-days is gone",
-    "raftq policy --bury-impossible is gone",
-    "raftq policy --on-failure is gone",
-    "raftq groups --reset is gone",
-    "raftq groups --new-batch is gone",
-    "raftq workers --force is gone",
-    " list --force is gone",
-    " ls --force is gone",
-    "raftq limit: ",
-    "raftq limit --",
-    "raftq limits: ",
-    "raftq limits --",
-    "--on-failure: no longer `value bury`",
-    "--on-failure: no longer `value error`",
-    "--needs-override: no longer `value 0`",
-    "--needs-override: no longer `value 1`",
-    "--needs-override: no longer `value 2`",
-    "--on-conflict: no longer `value retry_failed`",
-    "--on-conflict: no longer `value skip_succeeded`",
-    "--on-conflict: no longer `value add_if_failed`",
-];
+const BREAKS: &[&str] = &[];
 const REQUIRED: &str = "required";
 
 /// Maps `raftq list --limit` to the facts about that flag, and `raftq list` to the facts about positional arguments.
 type CliSurface = BTreeMap<String, BTreeSet<String>>;
+
+fn read_released() -> String {
+    fs::read_to_string(RELEASED).expect("the latest release has a cli.txt")
+}
 
 fn cli_surface() -> CliSurface {
     let mut tree = Cli::command();
@@ -115,7 +91,7 @@ fn print_cli_surface() {
 fn released_flags_keep_their_meaning() {
     let current = cli_surface();
     let mut broken = Vec::new();
-    for line in RELEASED.lines().filter(|line| !line.starts_with('$')) {
+    for line in read_released().lines().filter(|line| !line.starts_with('$')) {
         let (name, released) = line.split_once(':').expect("a name and its facts");
         let released: BTreeSet<String> =
             released.trim().split("; ").filter(|fact| !fact.is_empty()).map(str::to_owned).collect();
@@ -144,8 +120,9 @@ fn released_flags_keep_their_meaning() {
 
 #[test]
 fn parse_released_command_lines_succeeds() {
+    let released = read_released();
     let lines: Vec<&str> =
-        RELEASED.lines().filter_map(|line| line.strip_prefix("$ ")).filter(|line| line.starts_with("raftq ")).collect();
+        released.lines().filter_map(|line| line.strip_prefix("$ ")).filter(|line| line.starts_with("raftq ")).collect();
     assert!(!lines.is_empty(), "a release has command lines");
     for line in lines {
         let words: Vec<OsString> = super::words(line).into_iter().map(OsString::from).collect();
@@ -156,7 +133,8 @@ fn parse_released_command_lines_succeeds() {
 /// In `raftq submit ./report --human`, a flag that the last release lacked belongs to the job's command.
 #[test]
 fn parse_new_flag_after_job_command_leaves_it_to_the_command() {
-    for name in cli_surface().keys().filter(|name| !RELEASED.contains(&format!("{name}:"))) {
+    let released = read_released();
+    for name in cli_surface().keys().filter(|name| !released.contains(&format!("{name}:"))) {
         let Some(flag) = name.strip_prefix("raftq submit --").or_else(|| name.strip_prefix("raftq --")) else {
             continue;
         };

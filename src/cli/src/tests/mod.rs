@@ -37,6 +37,14 @@ fn parse_errors_are_one_sentence() {
     }
 }
 
+#[test]
+fn parse_shared_argument_that_does_not_apply_fails() {
+    for line in ["raftq results 17", "raftq edit 17 --depends 16"] {
+        let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
+        assert!(error.to_string().contains("this command does not accept it"), "{line}: {error}");
+    }
+}
+
 /// Splits a line as a shell does, with single quotes.
 pub(super) fn words(line: &str) -> Vec<String> {
     let quoted = line.split('\'').enumerate().map(|(index, part)| (index % 2 == 1, part));

@@ -20,7 +20,7 @@ use crate::{
     },
     output::{format::truncate_to_width, job_text},
     parse::{
-        field_assignment, removed,
+        field_assignment, reject,
         selector::SelectorArgs,
         units::{self, IdRange},
     },
@@ -225,7 +225,7 @@ fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "args" => flag.requires(Resettable::Reset).help("Arguments to merge into the job's own, as JSON or @FILE"),
         "limit" => flag.help("Replace the job's limit groups, in the syntax of `raftq submit --limit`. Repeatable"),
-        "depends" => flag.hide(true).value_parser(removed::reject::<Depends>),
+        "depends" => flag.hide(true).value_parser(reject::<Depends>),
         "command" => flag.help("New program and arguments"),
         _ => {
             let help = flag.get_help().map_or_default(ToString::to_string);

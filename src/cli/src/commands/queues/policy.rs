@@ -108,14 +108,9 @@ async fn confirm_deletions(context: &CliContext, change: &PolicyRequest) -> Resu
     if change.archive_after_ms.flatten().or(change.delete_after_ms.flatten()).is_none() {
         return Ok(true);
     }
-    match context.request(PreviewPolicy).body(change).send().await {
-        Ok(preview) if preview.would_delete == 0 => Ok(true),
-        Ok(preview) => confirm::confirm_jobs(context, "change the policy, and delete", preview.would_delete),
-        // A node of the previous release has no preview, and the change itself reports any other rejection.
-        Err(failure) if failure.rejection().is_some() => {
-            confirm::confirm_prompt(context, "cannot count the jobs that this deletes; change the policy anyway")
-        }
-        Err(failure) => Err(failure),
+    match context.request(PreviewPolicy).body(change).send().await?.would_delete {
+        0 => Ok(true),
+        count => confirm::confirm_jobs(context, "change the policy, and delete", count),
     }
 }
 

@@ -18,9 +18,7 @@ mod table;
 
 use std::path::PathBuf;
 
-use raftq_api::{
-    Field, JobStatus, OnConflict, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs,
-};
+use raftq_api::{Field, JobStatus, Spec, SubmitAnswer, SubmitOutcome, SubmitRequest, endpoints::SubmitJobs};
 use raftq_client::EndpointCall;
 use serde_json::json;
 
@@ -293,12 +291,7 @@ fn print_job_id(context: &CliContext, id: u64, existed: bool, follow: bool) -> R
 }
 
 /// Submits one job and reports how an existing job was handled. Returns the ID and whether the job already existed.
-async fn submit_job(context: &CliContext, mut spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
-    // Nodes of 0.15.0 default to `keep`.
-    if spec.unique.is_some() && spec.on_conflict.is_none() && !once {
-        spec.on_conflict = Some(OnConflict::RetryFailed);
-    }
-
+async fn submit_job(context: &CliContext, spec: Spec, once: bool) -> Result<(u64, bool), CliError> {
     let request = SubmitRequest { jobs: vec![spec], once, ..SubmitRequest::default() };
     let response: SubmitAnswer =
         context.request(SubmitJobs).map_call(from_running_job).body(&request).send_as().await?;

@@ -123,17 +123,7 @@ pub async fn compare(
         let end = rows.len().min(start + ROWS_PER_REQUEST);
         request.rows = (start..end).map(|position| link_to_earlier(rows, position, &names, &planned)).collect();
 
-        let mut response = match send(context, group, &request).await {
-            // Nodes of 0.15.0 reject this field, and their tenants share derived keys.
-            Err(error)
-                if error.rejection().is_some_and(|rejection| rejection.code == "invalid")
-                    && request.rows.iter().any(|row| row.tenant.is_some()) =>
-            {
-                request.rows.iter_mut().for_each(|row| row.tenant = None);
-                send(context, group, &request).await?
-            }
-            result => result?,
-        };
+        let mut response = send(context, group, &request).await?;
         note_changed_groups(&mut request, &rows[start..end], &response.rows)?;
         planned.append(&mut response.rows);
         if end == rows.len() {

@@ -27,7 +27,7 @@ pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
         return group::wait_for_group(context, name, selection).await;
     }
 
-    let ids = resolve_selector::resolve_for(context, selection, SelectPurpose::StrictWait).await?;
+    let ids = resolve_selector::resolve_for(context, selection, SelectPurpose::Wait).await?;
 
     // The cluster selects the newest job of a name or key even if it has finished, so there has never been one.
     if ids.is_empty()

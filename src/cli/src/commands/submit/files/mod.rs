@@ -36,7 +36,7 @@ pub struct FilePlan {
     jobs: Vec<JobFiles>,
     /// The outputs that were declared with a trailing slash.
     output_directories: HashSet<Arc<str>>,
-    /// One record per line, or none if the cluster cannot store them.
+    /// One record per line.
     records: Vec<FileRecord>,
     /// The lines whose jobs have another record, or none.
     unrecorded: HashSet<usize>,
@@ -52,14 +52,9 @@ impl FilePlan {
     pub async fn compare(
         &mut self,
         context: &CliContext,
-        can_record: bool,
         rows: &[RowPlan],
         versions: &mut [RowVersion],
     ) -> Result<bool, CliError> {
-        if !can_record {
-            return self.check_nothing_declared().map(|()| false);
-        }
-
         self.examine_owned_files(rows);
         let jobs = std::mem::take(&mut self.jobs);
         let writers = Box::pin(Writers::read(context, &jobs, &mut self.paths)).await?;
@@ -103,15 +98,6 @@ impl FilePlan {
         ];
         let parts: Vec<String> = parts.into_iter().flatten().collect();
         (!parts.is_empty()).then(|| format!("tracking {}", parts.join(", ")))
-    }
-
-    fn check_nothing_declared(&self) -> Result<(), CliError> {
-        if self.jobs.iter().all(|job| job.inputs.is_empty() && job.outputs.is_empty()) {
-            return Ok(());
-        }
-        Err(CliError::usage(
-            "cannot track inputs and outputs: the cluster's upgrade is not complete; see `raftq cluster`",
-        ))
     }
 
     /// Notes the lines whose jobs have submitted outdated work. Only running such a job again can submit that work again.

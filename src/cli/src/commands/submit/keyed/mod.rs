@@ -65,8 +65,6 @@ pub struct KeyedPlan {
     prunes: bool,
     pub actions: Actions,
     pub rows: Vec<RowPlan>,
-    /// Whether the cluster stores the keys and their directory.
-    records_keys: bool,
     directory: Option<Arc<str>>,
     /// The groups that need a new batch, because the current one would count deleted jobs.
     pub new_batches: BTreeSet<Arc<str>>,
@@ -115,14 +113,10 @@ impl KeyedPlan {
             batches.insert(group.clone(), send(context, group, &request).await?);
         }
 
-        plan.records_keys = batches.values().all(|batch| batch.records_keys == Some(true));
-        if plan.records_keys {
-            plan.directory = directory::find(&batches, new_batch)?;
-            request.directory.clone_from(&plan.directory);
-        }
+        plan.directory = directory::find(&batches, new_batch)?;
+        request.directory.clone_from(&plan.directory);
         plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
-        let records_files = batches.values().all(|batch| batch.records_files == Some(true));
-        if plan.list.files.compare(context, records_files, &plan.rows, &mut plan.list.versions).await? {
+        if plan.list.files.compare(context, &plan.rows, &mut plan.list.versions).await? {
             plan.rows = compare(context, &first_group, &plan.list.versions, request.clone()).await?;
         }
 
@@ -161,7 +155,7 @@ impl KeyedPlan {
         if !files.is_empty() {
             fields = format!(r#"{fields}"files":[{}],"#, files.join(","));
         }
-        if self.records_keys {
+        if !list.groups.is_empty() {
             let key = |at: &usize| json!({ "name": list.names[*at], "group": list.versions[*at].groups[0] });
             let keys: Vec<_> = positions.iter().map(key).collect();
             fields = format!(r#"{fields}"keys":{},"directory":{},"#, json!(keys), json!(self.directory));
