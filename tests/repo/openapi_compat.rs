@@ -13,19 +13,17 @@ use crate::{
 
 /// The deliberate breaks: a part of the difference as this test prints it, and the bold title of the entry in CHANGELOG.md.
 const BREAKS: &[(&str, &str)] = &[
-    ("/checksum is gone", "The `checksum` of receipts and replays"),
-    ("/other_schedule is gone", PLAN_FIELDS),
-    ("/run_at is gone", PLAN_FIELDS),
-    ("/run_has_succeeded is gone", PLAN_FIELDS),
-    ("/has_owners is gone", PLAN_FIELDS),
-    ("/rows/items/properties/table is gone", PLAN_FIELDS),
-    ("/rows/items/properties/shared is gone", PLAN_FIELDS),
-    ("/directory is gone", PLAN_FIELDS),
-    ("/started_workflows is gone", WORKFLOW_COUNTS),
-    ("/uncompensated_workflows is gone", WORKFLOW_COUNTS),
+    ("/v1/jobs/{id}/kick is gone", OLD_ACTIONS),
+    ("/v1/jobs/{id}/bury is gone", OLD_ACTIONS),
+    ("enum/bury is gone", OLD_ACTIONS),
+    ("/capabilities is gone", "The `capabilities` of claims and lease calls"),
+    ("/compensate_on_cancel is gone", COMPENSATION),
+    ("/receipt/properties/compensating is gone", COMPENSATION),
+    ("/compensations is gone", COMPENSATION),
+    ("/compensates_for is gone", COMPENSATION),
 ];
-const WORKFLOW_COUNTS: &str = "Only `--force` discards a workflow's undos";
-const PLAN_FIELDS: &str = "A plan no longer describes runs, source tables or working directories";
+const OLD_ACTIONS: &str = "The routes `kick` and `bury`, and the bulk action `bury`";
+const COMPENSATION: &str = "The compensation fields of the worker protocol";
 /// Documentation keywords, whose values may change.
 const TEXTS: [&str; 3] = ["description", "summary", "examples"];
 /// Validation keywords. A new constraint would reject requests that were written for an earlier release.

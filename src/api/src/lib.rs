@@ -71,7 +71,7 @@ pub use messages::applications::{DeclaredLimitSpec, DeployRequest, DeployRespons
 pub use messages::backfill::{BackfillRequest, BackfillResponse, BackfillRun};
 pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
 pub use messages::claim::{
-    Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
+    ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
 };
 pub use messages::cluster::{AddMember, InitCluster, Transfer};
 pub use messages::cluster_changes::{

@@ -378,15 +378,16 @@ rules! {
         /// Retention waits while all queues are paused, so that a restored backup keeps its jobs until they are checked.
         pauses_hold_retention,
     }
+    17 => {}
 }
 
 impl FeatureLevel {
     /// The level of an empty state. A new cluster raises it before it serves a request.
     pub const FIRST: Self = Self(1);
     /// The oldest level at which a node serves requests. Entries of older levels are only replayed.
-    pub const OLDEST_SERVED: Self = Self(15);
+    pub const OLDEST_SERVED: Self = Self(16);
     /// The newest level that this version supports.
-    pub const NEWEST: Self = Self(16);
+    pub const NEWEST: Self = Self(17);
 
     /// Returns the rules of this level. An unknown level, which a newer member can report, has all known rules.
     #[inline]

@@ -43,13 +43,13 @@ fn longer_election_timeout_raises_pool_timeout() {
 }
 
 #[test]
-fn pin_below_level_15_is_rejected_on_reload_and_at_startup() {
+fn pin_below_served_levels_is_rejected_on_reload_and_at_startup() {
     let cluster = Cluster::of_one();
     let node = cluster.node(1);
     let file = node.config_path();
     let settings = fs::read_to_string(&file).expect("the node has a file");
-    fs::write(&file, format!("feature_level_max = 14\n{settings}")).unwrap();
-    let message = format!("cannot pin the feature level at 14 (feature_level_max in {})", file.display());
+    fs::write(&file, format!("feature_level_max = 15\n{settings}")).unwrap();
+    let message = format!("cannot pin the feature level at 15 (feature_level_max in {})", file.display());
 
     kill(Pid::from_raw(node.pid().expect("it runs") as i32), Signal::SIGHUP).expect("it runs");
     eventually("the reload fails", SETTLE, || node.log().contains(&message).then_some(()));

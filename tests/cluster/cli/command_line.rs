@@ -160,7 +160,7 @@ fn why_reports_suspended_dependency() {
     let session = Session::new(&cluster, "q");
     let blocker = session.submit(&session.task(1));
     let id = session.submit(&session.task_with(1, json!({"depends": [[blocker, ["success"]]]})));
-    session.verb(blocker, "bury", json!({}));
+    session.verb(blocker, "hold", json!({}));
 
     let output = raftq(&cluster, &["why", &id.to_string()]);
 

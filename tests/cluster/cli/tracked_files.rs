@@ -2,7 +2,11 @@
 
 use std::fs;
 
-use crate::harness::{Cluster, LATEST_RELEASE_LEVEL, SETTLE, bash, bash_ok, eventually, jobs::listed_statuses};
+use crate::harness::{
+    Cluster, LATEST_RELEASE, bash, bash_ok,
+    jobs::listed_statuses,
+    upgrade::{released_node, upgrade_all},
+};
 
 fn write(cluster: &Cluster, name: &str, content: &str) {
     fs::write(cluster.directory().join(name), content).expect("the directory is writable");
@@ -341,19 +345,14 @@ fn retry_job_whose_streams_are_outputs_keeps_only_the_last_attempt() {
 
 #[test]
 fn submit_work_from_before_the_upgrade_keeps_it_and_notices_the_next_edit() {
-    let cluster = Cluster::builder().nodes(1).configure();
-    let node = cluster.node(1);
-    node.start_with(&["--init-if-new", "--feature-level-max", &LATEST_RELEASE_LEVEL.to_string()]);
-    cluster.settle();
+    // Level 15 stores no files.
+    let Some((cluster, released)) = released_node(LATEST_RELEASE, &["--feature-level-max", "15"]) else { return };
     write(&cluster, "t.csv", "s\na\nb\n");
     write(&cluster, "fit.sh", "echo $1 >> runs");
     let submit = |flags: &str| format!("raftq submit -g fit --table t.csv --key s --wait {flags} -- sh fit.sh {{s}}");
-    assert_eq!(runs(&cluster, &submit("")), "a b");
-    assert!(bash(&cluster, &submit("--input t.csv")).stderr.contains("upgrade is not complete"));
+    assert_eq!(runs(&cluster, &submit("").replacen("raftq", &released.display().to_string(), 1)), "a b");
 
-    node.kill();
-    node.start_with(&[]);
-    eventually("the level rises", SETTLE, || plan(&cluster, &submit("--dry-run")).contains("tracking").then_some(()));
+    upgrade_all(&cluster);
     assert_eq!(runs(&cluster, &submit("--input t.csv")), "");
 
     write(&cluster, "fit.sh", "echo new-$1 >> runs");

@@ -3,17 +3,18 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Call, Cluster, Grant, Session, bash,
+    Call, Cluster, Grant, LATEST_RELEASE, Session, bash,
+    upgrade::{released_node, upgrade_all},
     views::{assert_view, piped, piped_with_note},
     workflows::{claim_with_outcomes, suspend_workflow},
 };
 
-/// Starts an order that has been charged, and that compensates if it is canceled.
+/// Starts an order that has been charged.
 fn start_order(session: &Session) -> Grant {
     session
         .submit(&session.task_with(1, json!({"retries": 1, "on_failure": "bury", "backoff": {"base_ms": 3_600_000}})));
     let order = claim_with_outcomes(session);
-    let charge = json!({"steps": [{"name": "charge", "type": "run"}], "compensate_on_cancel": true, "receipt": {}});
+    let charge = json!({"steps": [{"name": "charge", "type": "run"}], "receipt": {}});
     session.lease_ok(order.item("record", charge));
     order
 }
@@ -145,10 +146,12 @@ fn repeat_bulk_restart_with_same_key_restarts_nothing_twice() {
 }
 
 #[test]
-fn cancel_running_workflow_explains_each_stage() {
-    let cluster = Cluster::of_one();
+fn cancel_stored_workflow_that_compensates_explains_each_stage() {
+    let Some((cluster, _)) = released_node(LATEST_RELEASE, &[]) else { return };
     let session = Session::new(&cluster, "q");
     let order = start_order(&session);
+    session.lease_ok(order.item("record", json!({"compensate_on_cancel": true, "receipt": {}})));
+    upgrade_all(&cluster);
 
     assert!(piped(&cluster, "cancel 1 --dry-run").contains("would_change\t1\n"));
     assert_eq!(piped_with_note(&cluster, "cancel 1", "finishes its running steps first"), "1\trunning\n");

@@ -108,7 +108,7 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
         {"name": "card", "type": "run", "abandoned": true},
         {"name": "ship", "type": "run", "error": "no label"},
     ]);
-    let report = json!({"steps": steps, "running": [{"name": "alert"}], "compensate_on_cancel": true});
+    let report = json!({"steps": steps, "running": [{"name": "alert"}]});
     session.lease_ok(grant.item("record", report));
     session.lease_ok(grant.item("touch", json!({"log": [{"text": "charged"}, {"value": [7]}]})));
     assert_view(&cluster, "show 1", &["card run abandoned", "alert run running", "2 signals paid"]);
@@ -134,10 +134,6 @@ fn recover_workflow_with_signal_by_key_retry_from_step_and_forced_cancel() {
         &piped(&cluster, "show 1"),
         &["charge: run, succeeded", "ship: run, reopened", "alert: run, reopened"],
     );
-
-    assert_contains(&bash(&cluster, "raftq cancel 1").stderr, &["raftq cancel --force 1"]);
-    assert_view(&cluster, "why 1", &["undoes its steps before it ends"]);
-    assert_eq!(piped(&cluster, "cancel 1 --force"), "1\tcanceled\n");
 }
 
 #[test]

@@ -76,7 +76,7 @@ fn full_disk_renews_leases_of_rejected_calls_and_accepts_results_later() {
     assert_eq!(response["results"][0]["ok"], true, "{response}");
     assert_eq!(response["results"][1]["ok"], true, "{response}");
     assert_eq!(response["jobs"], json!([]));
-    session.verb(queued, "bury", json!({}));
+    session.verb(queued, "hold", json!({}));
 
     cluster.nodes.iter().for_each(|node| node.clear_fault(FULL));
     let held_back = json!({"items": [large_finish, success(&timed, json!(2)), success(&running, json!(3))]});
@@ -148,7 +148,7 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     fs::write(&go, "").unwrap();
     eventually("the parent's command exits", SOON, || done.exists().then_some(()));
     for id in later {
-        session.verb(id, "kick", json!({}));
+        session.verb(id, "retry", json!({}));
         session.wait_status(id, "success");
     }
     assert_eq!(session.status(parent), "running");

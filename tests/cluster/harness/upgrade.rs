@@ -18,6 +18,22 @@ pub fn released_cluster(release: &str) -> Option<(Cluster, PathBuf)> {
     Some((cluster, released))
 }
 
+/// Like [`released_cluster`], for a single node with additional flags.
+pub fn released_node(release: &str, flags: &[&str]) -> Option<(Cluster, PathBuf)> {
+    let released = released_program(release)?;
+    let cluster = Cluster::builder().nodes(1).configure();
+    cluster.node(1).set_program(Some(&released));
+    cluster.node(1).start_with(&[&["--init-if-new"], flags].concat());
+    cluster.settle();
+    Some((cluster, released))
+}
+
+/// Restarts each node with the binary under test, and waits for its feature level.
+pub fn upgrade_all(cluster: &Cluster) {
+    cluster.nodes.iter().for_each(|node| restart_with(cluster, node, None));
+    cluster.wait_for_newest_level();
+}
+
 /// Restarts the node with `program`, or with the binary under test if `program` is `None`.
 pub fn restart_with(cluster: &Cluster, node: &Node, program: Option<&Path>) {
     let ended = node.terminate(SETTLE);

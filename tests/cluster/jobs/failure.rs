@@ -34,17 +34,17 @@ fn failure_after_last_retry_suspends_job_until_requeued() {
             }
         }
 
-        session.verb(id, "kick", json!({}));
+        session.verb(id, "retry", json!({}));
         let job = session.job(id);
         assert_eq!(job["status"], "queued");
         assert_eq!(job["attempts"], 3);
         assert_eq!(job["retries_left"], 2);
 
-        let second = session.try_verb(id, "kick", json!({}));
+        let second = session.try_verb(id, "retry", json!({}));
         assert_eq!(
             session.job(id)["version"],
             job["version"],
-            "a second kick of a queued job did something: {second:?}"
+            "a second retry of a queued job did something: {second:?}"
         );
 
         session.succeed(&session.take(), json!(null));

@@ -50,7 +50,7 @@ fn release_and_give_up_set_the_priority_and_are_counted() {
         assert_eq!(job["buries"], 1, "{job}");
         assert_eq!(job["kicks"], Value::Null, "{job}");
 
-        session.verb(ids[0], "kick", json!({}));
+        session.verb(ids[0], "retry", json!({}));
         assert_eq!(session.job(ids[0])["kicks"], 1);
 
         let refused = json!({"items": [grant.item("finish", json!({"outcome": "success", "priority": 1}))]});
@@ -66,7 +66,7 @@ fn claim_by_id_with_any_state_takes_unready_jobs() {
             session.submit(&session.task(1)),
             session.submit(&session.task(1)),
         ];
-        session.verb(ids[1], "bury", json!({}));
+        session.verb(ids[1], "hold", json!({}));
         let queue = format!("/v1/queues/{}", session.queue);
         session.put(&queue, &json!({"paused": true})).ok();
 

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{
     Cluster, LATEST_RELEASE, Session, bash, bash_ok,
-    upgrade::{released_cluster, restart_with},
+    upgrade::{released_node, upgrade_all},
 };
 
 #[test]
@@ -47,11 +47,11 @@ fn index_and_key_find_members_in_every_state() {
 
 #[test]
 fn index_finds_members_from_before_and_after_upgrade() {
-    let Some((cluster, _)) = released_cluster(LATEST_RELEASE) else { return };
+    // Level 15 stores members without labels.
+    let Some((cluster, _)) = released_node(LATEST_RELEASE, &["--feature-level-max", "15"]) else { return };
     let submit = || cluster.client().post("/v1/jobs", &json!({ "kind": "x", "groups": ["g"], "index": 7 })).ok();
     submit();
-    cluster.nodes.iter().for_each(|node| restart_with(&cluster, node, None));
-    cluster.wait_for_newest_level();
+    upgrade_all(&cluster);
     submit();
 
     assert_eq!(bash_ok(&cluster, "raftq list -g g --index 7 -o id | xargs"), "1 2\n");
@@ -66,4 +66,12 @@ fn results_of_unknown_group_fail() {
 
     assert_eq!(output.code, 1);
     assert!(output.stderr.contains("did you mean `sweep`"), "{}", output.stderr);
+}
+
+#[test]
+fn results_without_selection_fail() {
+    let output = bash(&Cluster::of_one(), "raftq results");
+
+    assert_eq!(output.code, 2);
+    assert!(output.stderr.contains("use `raftq inputs`"), "{}", output.stderr);
 }

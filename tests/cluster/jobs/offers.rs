@@ -59,7 +59,6 @@ fn offer_starts_only_rerunnable_jobs_and_only_on_request() {
         assert_eq!(session.status(grant.job), status);
         assert_eq!(grant.raw["started"] == true, status == "running");
         assert!(response["waited_ms"].is_u64(), "{response}");
-        assert_eq!(response["capabilities"]["offers"], true, "{response}");
     }
 }
 

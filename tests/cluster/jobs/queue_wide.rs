@@ -62,7 +62,7 @@ fn drain_and_pause_wait_for_jobs_until_timeout() {
     session.wait_status(running, "canceled");
     assert_eq!(pause("20s"), Some(0));
 
-    session.verb(on_hold, "bury", json!({}));
+    session.verb(on_hold, "hold", json!({}));
     assert_eq!(drain("20s"), Some(0), "a buried one is waited for by nobody");
     session.client.post("/v1/jobs", &session.task(1)).assert_error(503, "drained");
 }

@@ -29,9 +29,9 @@ fn paths() -> Vec<(&'static str, Value, &'static str)> {
         ("failed", json!({}), "start fail"),
         ("failed", json!({"on_failure": "error"}), "start fail"),
         ("failed", json!({"on_failure": "error"}), "start fail archive"),
-        ("on_hold", json!({"delay_ms": DAY_MS}), "bury"),
-        ("on_hold", json!({}), "start fail bury"),
-        ("on_hold", retried, "start fail bury"),
+        ("on_hold", json!({"delay_ms": DAY_MS}), "hold"),
+        ("on_hold", json!({}), "start fail hold"),
+        ("on_hold", retried, "start fail hold"),
         ("canceled", json!({}), "cancel"),
         ("canceled", json!({}), "cancel archive"),
     ]

@@ -50,7 +50,7 @@ fn hold_and_cancel_wait_for_a_recalled_job(session: &Session) {
     let grants = claim(session, json!({"max": 4, "prefetch": 3}));
     let [_, to_hold, to_cancel, begun] = &grants[..] else { panic!("expected four grants: {grants:?}") };
 
-    for (grants, verb) in [(to_hold, "bury"), (to_cancel, "cancel"), (begun, "cancel")] {
+    for (grants, verb) in [(to_hold, "hold"), (to_cancel, "cancel"), (begun, "cancel")] {
         session.verb(grants.job, verb, json!({}));
         assert_eq!(session.status(grants.job), "running");
     }

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::harness::{
-    Cluster, Grant, Session, bash,
+    Cluster, Grant, LATEST_RELEASE, Session, bash,
+    upgrade::{released_node, upgrade_all},
     views::{assert_view, piped, piped_with_note},
     workflows::{claim_with_outcomes, claim_with_undos, granted_steps, record},
 };
@@ -253,15 +254,17 @@ fn retry_parent_starts_an_undone_child_over() {
 }
 
 #[test]
-fn cancel_job_that_compensates_suits_whichever_worker_claims_it() {
-    let cluster = Cluster::of_one();
+fn cancel_stored_job_that_compensates_suits_whichever_worker_claims_it() {
+    let Some((cluster, _)) = released_node(LATEST_RELEASE, &[]) else { return };
     let session = Session::new(&cluster, "q");
     session.submit(&session.task(1));
     let steps = json!([{"name": "charge", "type": "run"}, {"name": "approval", "type": "signal"}]);
     session
         .lease_ok(claim_with_outcomes(&session).item("suspend", json!({"steps": steps, "compensate_on_cancel": true})));
+    upgrade_all(&cluster);
     assert_eq!(bash(&cluster, "raftq delete 1").code, 1);
-    session.verb(1, "cancel", json!({}));
+    piped_with_note(&cluster, "cancel 1", "raftq cancel --force 1");
+    assert_view(&cluster, "why 1", &["undoes its steps before it ends"]);
 
     let new = claim_with_undos(&session);
     assert_eq!(new.raw["replay"]["undoing"], true);

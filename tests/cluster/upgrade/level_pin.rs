@@ -14,7 +14,7 @@ use crate::harness::{
 
 const PAGE: &str = "docs/operations/upgrades.md";
 /// The level that the example in the documentation pins.
-const PINNED_LEVEL: u64 = 15;
+const PINNED_LEVEL: u64 = 16;
 
 #[test]
 fn upgrade_and_rollback_with_pin_keep_the_feature_level() {

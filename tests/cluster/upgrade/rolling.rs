@@ -103,7 +103,6 @@ fn run_cli_against_nodes_of_latest_release_succeeds() {
     let export = bash_ok(&cluster, "raftq list -q q --format csv -o id,params,result,error");
     assert_eq!(export, "id,size,loss,error\n1,small,0.5,\n2,small,,bad\n");
 
-    // Those nodes reject a tenant in a plan.
     let submit = || bash_ok(&cluster, "echo true | raftq submit -q q --tenant acme --once --commands -");
     assert_eq!([submit(), submit()], ["3\n", "3\n"]);
 }
@@ -148,8 +147,8 @@ fn send_every_request(session: &Session, name: &str) {
     }
 
     call(&format!("/v1/jobs/{}/cancel", ids[2]), json!({"reason": "as the test wants it"}));
-    call(&format!("/v1/jobs/{}/bury", ids[4]), json!({"reason": "for a moment"}));
-    call(&format!("/v1/jobs/{}/kick", ids[4]), json!({}));
+    call(&format!("/v1/jobs/{}/hold", ids[4]), json!({"reason": "for a moment"}));
+    call(&format!("/v1/jobs/{}/unhold", ids[4]), json!({}));
     call(&format!("/v1/jobs/{}/archive", ids[2]), json!({}));
 
     session.put("/v1/schedules/often", &json!({"every_ms": 1_000, "spec": session.task(1)}));

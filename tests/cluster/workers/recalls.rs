@@ -22,7 +22,7 @@ fn list(session: &Session, queue: &str, status: &str) -> Vec<Value> {
 
 /// A recall races with the job's start, so each verb is repeated until it wins.
 fn check_recalls(session: &Session, queue: &str) {
-    for (verb, status) in [("bury", "buried"), ("cancel", "canceled")] {
+    for (verb, status) in [("hold", "buried"), ("cancel", "canceled")] {
         eventually("a recalled job is returned", 2 * SETTLE, || {
             let id = last_prefetched(session, queue);
             let is_recalled = session.try_verb(id, verb, json!({})).body["job"]["status"] == "running";

@@ -13,7 +13,7 @@ use raftq_types::{
 };
 
 pub fn shape_for_level(command: &mut Command, level: FeatureLevel) {
-    if level >= FeatureLevel::OLDEST_SERVED {
+    if level >= FeatureLevel(15) {
         return;
     }
 

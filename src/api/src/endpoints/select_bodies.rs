@@ -52,7 +52,7 @@ pub enum SelectPurpose {
     Show,
     Logs,
     Wait,
-    // The same as `Wait`, which nodes of 0.15.0 apply only to unfinished jobs.
+    // The same as `Wait`, but the CLI of 0.16.0 sends it.
     StrictWait,
     Rerun,
 }

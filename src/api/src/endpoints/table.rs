@@ -143,10 +143,6 @@ endpoints! {
         RetryJob(JobId) = Post "/jobs/{id}/retry", ChangeJobs, optional_body: api::RetryRequest
             => api::JobAnswer;
 
-        /// Deprecated: use `retry` or `unhold`.
-        KickJob(JobId) = Post "/jobs/{id}/kick", ChangeJobs, optional_body: api::Nothing
-            => api::JobAnswer;
-
         /// Submits a copy of a job, regardless of the job's outcome.
         RerunJob(JobId) = Post "/jobs/{id}/rerun", ChangeJobs, optional_body: api::RerunRequest => api::SubmitResult;
 
@@ -166,10 +162,6 @@ endpoints! {
         ///
         /// A job that has failed is rejected.
         UnholdJob(JobId) = Post "/jobs/{id}/unhold", ChangeJobs, optional_body: api::Nothing
-            => api::JobAnswer;
-
-        /// Deprecated: use `hold`.
-        BuryJob(JobId) = Post "/jobs/{id}/bury", ChangeJobs, optional_body: api::HoldRequest
             => api::JobAnswer;
 
         /// Archives finished jobs by age.

@@ -188,7 +188,7 @@ fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Re
             let request: CancelRequest = decode(fields)?;
             Command::Cancel { ids, how: request.how()?, reason: request.reason }
         }
-        "bury" | "hold" => Command::Hold { ids, reason: decode::<HoldRequest>(fields)?.reason },
+        "hold" => Command::Hold { ids, reason: decode::<HoldRequest>(fields)?.reason },
         "priority" => Command::Priority { ids, priority: decode::<PriorityRequest>(fields)?.priority.into() },
         "retry" if decode::<RetryRequest>(fields)?.accept_code => Command::AcceptCode { ids },
         "retry" => Command::Requeue { ids },

@@ -261,10 +261,6 @@ pub struct ClaimAnswer {
     /// How long the claim waited. The leases count from the first try of the request plus this time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waited_ms: Option<u64>,
-    /// What the cluster supports.
-    #[serde(default)]
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub capabilities: Capabilities,
 }
 
 /// A job and its lease. For a claim by `ids`, an entry can instead explain why a job was not granted.
@@ -298,55 +294,6 @@ pub struct ClaimedJob {
     /// Whether the command needs a credential, signed with the claim's `raftq-credential-key`. Absent if false.
     #[serde(default, skip_serializing_if = "is_false")]
     pub needs_credential: bool,
-}
-
-/// The parts of the worker protocol that a cluster supports. An absent field means false.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-pub struct Capabilities {
-    /// A claim accepts `prefetch`.
-    pub prefetch: bool,
-    /// A finish accepts `signal`, `process_started`, `disk_full` and `worker_expired`.
-    pub attempt_facts: bool,
-    /// A claim accepts `start_rerunnable`, and can be withdrawn.
-    pub offers: bool,
-    /// A worker can watch for stop requests.
-    pub stop_requests: bool,
-    /// A release accepts `cause`.
-    pub release_causes: bool,
-    /// A claim and an eviction accept `instance`.
-    pub instances: bool,
-    /// A claim accepts `steps`, and a job can record steps and suspend itself.
-    pub steps: bool,
-    /// A claim and a registration accept `gpu_ids`, and a claim accepts `gpu_jobs_only`.
-    pub devices: bool,
-    /// A claim accepts `step_outcomes`.
-    pub step_outcomes: bool,
-    /// A line of `log` can have a `value`.
-    pub streams: bool,
-    /// A registration accepts `queues` and `kinds`, and a schedule accepts `unless_deployed`.
-    pub declarations: bool,
-    /// A failure accepts `summary`.
-    pub summaries: bool,
-}
-
-impl Capabilities {
-    /// What every node supports. Workers of version 0.15.0 use a part of the protocol only if it is listed.
-    pub const ALL: Self = Self {
-        prefetch: true,
-        attempt_facts: true,
-        offers: true,
-        stop_requests: true,
-        release_causes: true,
-        instances: true,
-        steps: true,
-        devices: true,
-        step_outcomes: true,
-        streams: true,
-        declarations: true,
-        summaries: true,
-    };
 }
 
 fn yes() -> bool {

@@ -123,7 +123,7 @@ impl JobDoc<'_> {
         let has_continued = self.parts.job.continued_as().is_some() && self.fields.contains(&Field::Status);
         let links: &[Field] = if has_continued { &[Field::ContinuedAs, Field::LatestContinuation] } else { &[] };
 
-        // A key often stands in for a name, and a node that lacks the field would reject a request for it.
+        // A key often stands in for a name.
         let has_key = self.parts.spec.as_ref().is_some_and(|spec| spec.key.is_some());
         let key: &[Field] = if has_key && self.fields.contains(&Field::Name) { &[Field::Key] } else { &[] };
         [links, key]

@@ -126,7 +126,7 @@ impl LeaseItem {
             known_change: self.since.as_deref().and_then(StepVersion::parse).map(|version| version.change),
             running: self.running.take().map(|steps| steps.into_iter().map(Into::into).collect()),
             reached: self.reached,
-            compensates_on_cancel: self.compensate_on_cancel,
+            compensates_on_cancel: false,
             resumes: self.resume,
         };
         report.check()?;
@@ -254,7 +254,6 @@ impl LeaseItem {
         check("since", self.since.is_some(), has_steps)?;
         check("running", self.running.is_some(), has_steps)?;
         check("reached", self.reached.is_some(), has_steps)?;
-        check("compensate_on_cancel", self.compensate_on_cancel, has_steps)?;
         check("resume", self.resume, verb == "suspend")?;
         check("undos", !self.undos.is_empty(), has_steps || failure)?;
         check("diverged", self.diverged.is_some(), verb == "suspend")?;

@@ -4,13 +4,11 @@ use raftq_types::{applied::LeaseState, job::StopRequest, refusal::Refusal};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    claim::{Capabilities, ClaimedJob},
+    claim::ClaimedJob,
     steps::StepPage,
     stops::{StopCause, cancel_name, stop_cause},
 };
 use crate::error::ErrorBody;
-#[cfg(test)]
-use crate::openapi::schema;
 
 /// The results of lease calls.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -21,10 +19,6 @@ pub struct LeasesAnswer {
     /// The jobs that the claim was granted, if the request had a claim.
     #[serde(default)]
     pub jobs: Vec<ClaimedJob>,
-    /// What the cluster supports.
-    #[serde(default)]
-    #[cfg_attr(test, schemars(transform = schema::optional))]
-    pub capabilities: Capabilities,
 }
 
 /// The result of one call.

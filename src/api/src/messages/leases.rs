@@ -189,9 +189,6 @@ pub struct LeaseItem {
     /// For record and suspend: the number of steps that this run has called and that have an outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reached: Option<u32>,
-    /// For record and suspend by a worker without `undo`: a cancellation grants the job a final run.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
-    pub compensate_on_cancel: bool,
     /// For suspend: requeues the job immediately.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub resume: bool,

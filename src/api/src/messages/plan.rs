@@ -88,7 +88,7 @@ pub struct PlanResponse {
     /// Whether that batch belongs to the run of a schedule that sends the request. Omitted if false.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub in_run: Option<bool>,
-    /// Whether the cluster accepts `keys` and `directory`. Omitted if false.
+    /// Always true. The CLI of 0.16.0 sends `keys` and `directory` only if it is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_keys: Option<bool>,
     /// The directory to which the keyed work of that batch belongs. Only for a request that has nothing but a `kind`.
@@ -109,7 +109,7 @@ pub struct PlanResponse {
     /// For each entry of `files_of`, the files that its jobs write, and those of all jobs on which they depend.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<Vec<Arc<str>>>,
-    /// Whether a submission can have `files`. Omitted if false.
+    /// Always true. The CLI of 0.16.0 sends `files` only if it is present.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_files: Option<bool>,
 }

@@ -46,18 +46,12 @@ pub struct ReplayState {
     /// In a final run: the steps that were unfinished when it became due. Absent if that is unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub interrupted: Option<Vec<Arc<str>>>,
-    /// The failed step for which the handler is compensating. No other work can start until it has called that step.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub compensates_for: Option<Arc<str>>,
     /// The highest place at which an earlier run can have emitted values. Absent if the job has no steps.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_place: Option<u64>,
     /// Whether an emitted value can have a `place`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub places: bool,
-    /// Whether a receipt can have `compensations`.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub compensations: bool,
     /// Whether a continuation inherits the job's options.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub inherits: bool,
@@ -103,10 +97,6 @@ pub struct Receipt {
     /// Whether the handler has received a step's error with the reason `canceled`.
     #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub canceled: bool,
-    /// Whether a compensation step is running, which only a forced cancellation interrupts. For a failure: the
-    /// handler has passed on a step's error.
-    #[serde(skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
-    pub compensating: bool,
     /// For a failure: the steps whose errors have failed the attempt.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
     #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
@@ -122,11 +112,6 @@ pub struct Receipt {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(max = limits::DELAY_MS_MAX)))]
     pub resume_after_ms: Option<u64>,
-    /// The waits of this call that undo earlier work, which only a forced cancellation stops. Requires a grant with
-    /// `replay.compensations`.
-    #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "object::short_list_or_absent")]
-    #[cfg_attr(test, schemars(length(max = limits::STEPS_MAX)))]
-    pub compensations: Vec<Arc<str>>,
 }
 
 impl StepBackoff {
@@ -179,12 +164,12 @@ impl Receipt {
             held: self.held,
             withdrawn: self.withdrawn,
             canceled: self.canceled,
-            compensating: self.compensating,
+            compensating: false,
             retrying: self.retrying,
             backoff: self.backoff,
             resume: self.resume,
             resume_after_ms: self.resume_after_ms,
-            compensations: self.compensations,
+            compensations: Vec::new(),
         };
         receipt.check().map(|()| receipt)
     }

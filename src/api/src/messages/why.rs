@@ -20,7 +20,7 @@ pub struct WhyResponse {
     #[cfg_attr(test, schemars(with = "crate::StatusName"))]
     pub status: String,
     pub version: u64,
-    /// A copy of `explanation`, which clients of version 0.15.0 require.
+    /// A copy of `explanation`, which the Python client of version 0.16.0 requires.
     pub why: Vec<String>,
     /// The obstacles, the last failure and a hint, for people.
     #[cfg_attr(test, schemars(transform = schema::optional))]

@@ -80,10 +80,10 @@ named_schemas! {
     };
     /// Live jobs by status.
     Counts = { "type": "object", "additionalProperties": { "type": "integer" } };
-    /// The action. `retry` never lifts a hold, and `unhold` lifts only holds. `kick` and `bury` are deprecated.
+    /// The action. `retry` never lifts a hold, and `unhold` lifts only holds. `kick` is deprecated.
     BulkVerb = {
         "type": "string",
-        "enum": ["cancel", "kick", "bury", "priority", "archive", "delete", "retry", "hold", "unhold", "edit"],
+        "enum": ["cancel", "kick", "priority", "archive", "delete", "retry", "hold", "unhold", "edit"],
     };
     /// The public part of a token.
     TokenId = { "type": "string", "pattern": "^[a-z2-7]{8}$" };

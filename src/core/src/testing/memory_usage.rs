@@ -208,7 +208,7 @@ fn submit_at_memory_limit_is_rejected_until_jobs_leave() {
     assert_eq!(submit(&mut replica, "queue=default", 1), None);
 
     set_limit(&mut replica, 50_000);
-    replica.state.set_level(FeatureLevel::OLDEST_SERVED);
+    replica.state.set_level(FeatureLevel(15));
     assert_eq!(submit(&mut replica, "queue=default", 1), None);
 
     replica.state.set_level(FeatureLevel::NEWEST);

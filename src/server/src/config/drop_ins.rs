@@ -93,14 +93,14 @@ mod tests {
         fs::create_dir(&drop_ins).unwrap();
         let write = |name: &str, text: &str| fs::write(drop_ins.join(name), text).unwrap();
         write("10.toml", "feature_level_max = 2\nshell = \"/bin/dash\"\n[raft]\nheartbeat_ms = 300\n");
-        write("20.toml", "feature_level_max = 15\n");
+        write("20.toml", "feature_level_max = 16\n");
         write("25.conf", "[commands]\nuser = \"nobody\"\n");
         for ignored_name in ["30.toml~", ".40.toml.swp", "50.toml.dpkg-old"] {
             write(ignored_name, "nonsense");
         }
 
         let config = load(Overrides::default()).unwrap();
-        assert_eq!(config.feature_level_max.map(|level| level.0), Some(15));
+        assert_eq!(config.feature_level_max.map(|level| level.0), Some(16));
         assert_eq!(config.shell, crate::config::Shell::Path("/bin/dash".into()));
         assert_eq!(config.timing.heartbeat_ms, 300);
         assert_eq!(config.timing.election_min_ms, 1_000);
@@ -112,8 +112,8 @@ mod tests {
         assert_eq!(warnings.len(), 1, "{warnings:?}");
         assert!(warnings[0].contains("60.toml.txt has no effect"), "{warnings:?}");
 
-        let variable = Overrides { feature_level_max: Some(16), ..Overrides::default() };
-        assert_eq!(load(variable).unwrap().feature_level_max.map(|level| level.0), Some(16));
+        let variable = Overrides { feature_level_max: Some(17), ..Overrides::default() };
+        assert_eq!(load(variable).unwrap().feature_level_max.map(|level| level.0), Some(17));
 
         let refused = || load(Overrides::default()).expect_err("refused").to_string();
         write("20.toml", "\nfeature_level = 3\n");
@@ -131,17 +131,17 @@ mod tests {
         let assert_rejected = |flag, expected: &str| {
             let message = load(flag).expect_err("the pin is too low").to_string();
             assert!(message.contains(expected), "{message}");
-            assert!(message.contains("remove the pin or raise it to 15"), "{message}");
+            assert!(message.contains("remove the pin or raise it to 16"), "{message}");
         };
 
         assert_rejected(None, &format!("at 12 (feature_level_max in {})", path.display()));
 
         let drop_in = directory.path().join("node.toml.d/pin.toml");
         fs::create_dir(drop_in.parent().unwrap()).unwrap();
-        fs::write(&drop_in, "feature_level_max = 14\n").unwrap();
-        assert_rejected(None, &format!("at 14 (feature_level_max in {})", drop_in.display()));
+        fs::write(&drop_in, "feature_level_max = 15\n").unwrap();
+        assert_rejected(None, &format!("at 15 (feature_level_max in {})", drop_in.display()));
 
         assert_rejected(Some(0), "at 0 (--feature-level-max or RAFTQ_FEATURE_LEVEL_MAX)");
-        load(Some(15)).expect("an overridden pin has no effect");
+        load(Some(16)).expect("an overridden pin has no effect");
     }
 }

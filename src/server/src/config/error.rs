@@ -25,7 +25,7 @@ pub enum ConfigError {
     )]
     Unreachable { key: String, address: Address },
     #[error(
-        "cannot pin the feature level at {level} ({source_name}): this version serves only level {oldest} and above; remove the pin or raise it to {oldest}, after which the cluster cannot return to a version before 0.15.0",
+        "cannot pin the feature level at {level} ({source_name}): this version serves only level {oldest} and above; remove the pin or raise it to {oldest}, after which the cluster cannot return to a version before 0.16.0",
         oldest = raftq_raft::FeatureLevel::OLDEST_SERVED
     )]
     LevelPinTooLow { level: u32, source_name: String },

@@ -64,15 +64,14 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
         review.detect_clock_jump(clock);
 
         let now = WallMs(clock.wall_ms());
-        let (due_schedules, records_missed) = queue.with_state(|state, _| {
+        let due_schedules = queue.with_state(|state, _| {
             let mut due_schedules = to_advance(state, now, CHUNK);
             due_schedules.extend(review.next_chunk(state.schedules(), now));
             due_schedules.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
-            (due_schedules, state.rules().schedules_account_for_slots)
+            due_schedules
         });
 
         let steps = due_schedules.iter().map(|(name, schedule)| next_step(name, schedule, now));
-        let steps = steps.map(|step| if records_missed { step } else { ScheduleAdvance { missed: None, ..step } });
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
     }
@@ -85,19 +84,11 @@ pub(super) fn to_advance(state: &State, now: WallMs, limit: usize) -> Vec<(Arc<s
     state.schedules().due_for_advance(due_by, limit)
 }
 
-/// Returns a schedule that has a due slot without an outcome, if the cluster records missed slots.
+/// Returns a schedule that has a due slot without an outcome.
 pub fn find_overdue<Q: QueueHandle>(queue: &Q, clock: &Clock, name: &str) -> Option<Schedule> {
     let now = WallMs(clock.wall_ms());
     let is_overdue = |schedule: &&Schedule| matches!(schedule.next, NextSlot::Slot(slot) if slot <= now);
-    queue.with_state(|state, _| {
-        state
-            .schedules()
-            .all()
-            .get(name)
-            .filter(is_overdue)
-            .filter(|_| state.rules().schedules_account_for_slots)
-            .cloned()
-    })
+    queue.with_state(|state, _| state.schedules().all().get(name).filter(is_overdue).cloned())
 }
 
 /// Gives the due slots their outcomes now, because a pause or a new timing is about to discard them. During a drain, they

@@ -1,18 +1,10 @@
 //! Keeps a command out of the log while a member may be unable to decode it, because that member would stop.
 
 use crate::{
-    command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange},
+    command::Command,
     feature_level::FeatureLevel,
     refusal::{Refusal, StateCause},
 };
-
-const UNDOS: &str = "undoing steps";
-
-impl LeaseAction {
-    pub fn has_history_report(&self) -> bool {
-        self.modifiers().any(|modifier| matches!(modifier, LeaseActionModifier::History(_)))
-    }
-}
 
 impl Command {
     /// Rejects a command that uses a feature of the newest level, unless that level is active.
@@ -30,21 +22,6 @@ impl Command {
             | Self::IfVersion { command, .. }
             | Self::As(_, command)
             | Self::Anonymous(command) => command.newest_feature(),
-            Self::Schedule(ScheduleChange::Advance(step)) if step.missed.is_some() => Some("recording missed runs"),
-            Self::Schedule(ScheduleChange::Edit { .. }) => Some("editing a schedule"),
-            Self::CreateLimit { .. } => Some("creating a limit only if it is absent"),
-            Self::SignalStep { .. } => Some("signaling a step"),
-            Self::EditAndRestart { .. } => Some("restarting a workflow in an edit"),
-            Self::SubmitAgain { jobs, .. } if jobs.iter().flatten().any(|spec| spec.files.is_some()) => Some("files"),
-            Self::Submit { jobs, .. } | Self::SubmitAgain { jobs, .. }
-                if jobs.iter().flatten().any(|spec| spec.key.is_some()) =>
-            {
-                Some("keys")
-            }
-            Self::AcceptCode { .. } => Some("accepting new code"),
-            Self::ForceDelete { .. } => Some("a forced deletion"),
-            Self::Claim(claim) | Self::Leases { claim: Some(claim), .. } if claim.undo => Some(UNDOS),
-            Self::Leases { items, .. } if items.iter().any(|item| item.action.has_history_report()) => Some(UNDOS),
             _ => None,
         }
     }

@@ -1,6 +1,6 @@
 //! The undos that a workflow's steps have declared, and the phase in which they run. Requires feature level 16.
 //!
-//! The handlers of version 0.15.0 compensate in a final run instead ([`Compensation`]). Such a job counts as having
+//! Stored jobs of version 0.15.0 compensate in a final run instead ([`Compensation`]). Such a job counts as having
 //! undos, and each grant puts its cancellation into the form that the worker understands.
 
 use std::sync::Arc;

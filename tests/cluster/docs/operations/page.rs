@@ -18,7 +18,7 @@ const ELSEWHERE: [(&str, &str); 18] = [
     ("Effects of a restore", "tests/cluster/admin/backup.rs"),
     ("Rolling upgrade", "tests/cluster/upgrade/rolling.rs"),
     ("Pin the feature level", "tests/cluster/upgrade/level_pin.rs"),
-    ("Upgrade from 0.14.0 or earlier", "tests/cluster/upgrade/busy_clusters.rs"),
+    ("Upgrade from 0.15.0 or earlier", "tests/cluster/upgrade/busy_clusters.rs"),
     ("Pin the level on Kubernetes", "tests/system/chart/scenario"),
     ("Unpin the level on Kubernetes", "tests/system/chart/scenario"),
     ("Downgrade", "tests/system/package/upgrade-scenario"),

@@ -40,7 +40,6 @@ use raftq_types::{
         permissions::{AccessAction, check_action},
     },
     command::Command,
-    feature_level::Rules,
 };
 
 use self::job_credentials::VerifiedJob;
@@ -134,16 +133,14 @@ impl Principal {
     }
 
     /// Attaches this identity to the command, so that the state machine can authorize the command.
-    pub fn attach_to(&self, mut command: Command, rules: &Rules) -> Command {
+    pub fn attach_to(&self, mut command: Command) -> Command {
         match self {
             Self::Token(verified) => {
                 if let Some(user) = self.run_as() {
                     run_as::apply_run_as(&mut command, user);
                 }
-                if rules.commands_have_credentials {
-                    let token = verified.job.as_ref().map_or(Some(&verified.id), |job| job.identity.submitting_token());
-                    job_credentials::record_token(&mut command, token);
-                }
+                let token = verified.job.as_ref().map_or(Some(&verified.id), |job| job.identity.submitting_token());
+                job_credentials::record_token(&mut command, token);
                 Command::As(Arc::clone(&verified.id), Box::new(command))
             }
             Self::Anonymous => Command::Anonymous(Box::new(command)),

@@ -36,7 +36,7 @@ fn requests_for(route: &Route, size: u64) -> Vec<(String, String)> {
     // The event stream never ends, and its events do not come from the state.
     let is_read = route.method == endpoints::Method::Get && route.path != "/v1/events";
     let bodies = match route.path {
-        "/v1/jobs/bulk" => ["cancel", "retry", "delete", "bury"]
+        "/v1/jobs/bulk" => ["cancel", "retry", "delete", "hold"]
             .map(|verb| json!({ "do": verb, "select": { "group": "g" }, "dry_run": true }).to_string())
             .to_vec(),
         // The other changes either need a body or concern the cluster instead of its jobs.

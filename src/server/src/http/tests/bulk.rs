@@ -91,7 +91,7 @@ async fn bulk_without_status_selects_eligible_jobs() {
     // Canceled jobs match only if the selection names their status.
     assert_eq!(counts(&cluster, "cancel", json!({ "ids": [1, 2] })).await, [2, 2, 0]);
     assert_eq!(counts(&cluster, "cancel", json!({ "queue": "q", "status": "canceled" })).await, [2, 0, 2]);
-    assert_eq!(counts(&cluster, "bury", json!({ "queue": "q" })).await, [2, 2, 0]);
+    assert_eq!(counts(&cluster, "hold", json!({ "queue": "q" })).await, [2, 2, 0]);
     assert_eq!(counts(&cluster, "kick", json!({ "queue": "q" })).await, [2, 2, 0]);
 
     // The same applies to requeuing a delayed job.
@@ -115,7 +115,7 @@ async fn bulk_without_status_selects_eligible_jobs() {
 async fn bulk_retry_returns_first_response() {
     let cluster = TestCluster::formed(1).await;
     cluster.submit_all(vec![json!({ "kind": "x" }); 4]).await;
-    cluster.job_action(4, "bury").await.ok();
+    cluster.job_action(4, "hold").await.ok();
     let send = async |key: &str, body: &str| cluster.post_with_key("/v1/jobs/bulk", key, body).await.ok();
 
     // The retry of a chunk would otherwise select the next jobs.
@@ -145,7 +145,7 @@ async fn bulk_retry_returns_first_response() {
 async fn requeue_each(cluster: &TestCluster, ids: impl Iterator<Item = u64>) -> Vec<u64> {
     let mut requeued = Vec::new();
     for id in ids {
-        if cluster.job_action(id, "kick").await.status == StatusCode::OK {
+        if cluster.job_action(id, "retry").await.status == StatusCode::OK {
             requeued.push(id);
         }
     }
@@ -202,7 +202,7 @@ async fn retried_requeue_chunk_returns_same_cursor() {
     cluster.run(failed, json!({ "outcome": "failure", "exit_code": 1 })).await;
     for _ in 0..3 {
         let held = cluster.submit(r#"{"kind": "x"}"#).await;
-        cluster.job_action(held, "bury").await.ok();
+        cluster.job_action(held, "hold").await.ok();
     }
 
     assert_eq!(requeue_in_chunks(&cluster, "failed").await, 3, "held jobs stay buried while a failed job matches");

@@ -400,8 +400,8 @@ async fn attempts_are_in_chronological_order() {
     // The job fails once more, without a lease, because no worker is large enough.
     cluster.put(0, "/v1/workers/small", r#"{"ttl_ms": 60000, "resources": {"cores": 0.5}}"#).await.ok();
     cluster.put(0, "/v1/policy", r#"{"bury_impossible": true}"#).await.ok();
-    cluster.job_action(id, "bury").await.ok();
-    cluster.job_action(id, "kick").await.ok();
+    cluster.job_action(id, "hold").await.ok();
+    cluster.job_action(id, "unhold").await.ok();
 
     let job = cluster.job(id).await;
     let numbers: Vec<u64> = job["ops"][0]["history"].items().iter().map(|entry| entry["attempt"].number()).collect();

@@ -22,7 +22,7 @@ async fn list_wait_by_any_property_returns_job_once_it_matches() {
         cluster.wait_for_metric(0, "raftq_waiting_for_jobs 0").await;
         let hold = async {
             cluster.wait_for_metric(0, "raftq_waiting_for_jobs 1").await;
-            cluster.post(0, &format!("/v1/jobs/{id}/bury"), "").await.ok();
+            cluster.post(0, &format!("/v1/jobs/{id}/hold"), "").await.ok();
         };
         let path = format!("/v1/jobs?status=buried&fields=id&wait_ms=60000&{query}");
         let (response, ()) = tokio::join!(cluster.get(0, &path), hold);

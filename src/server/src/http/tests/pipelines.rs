@@ -13,7 +13,7 @@ async fn submit_failed(cluster: &TestCluster, stderr: &str) -> u64 {
 
 async fn submit_held(cluster: &TestCluster) -> u64 {
     let id = cluster.submit(JOB).await;
-    cluster.job_action(id, "bury").await.ok();
+    cluster.job_action(id, "hold").await.ok();
     id
 }
 
@@ -113,7 +113,7 @@ async fn failures_sort_by_blocked_jobs_and_exclude_holds() {
     submit_failed(&cluster, "refused 1").await;
     submit_failed(&cluster, "\u{1b}[31mre\u{1b}[0mfused 2\n::raftq progress 1\n").await;
     let held = submit_failed(&cluster, "refused 3").await;
-    cluster.job_action(held, "bury").await.ok();
+    cluster.job_action(held, "hold").await.ok();
 
     let response = cluster.get(0, "/v1/failures").await.ok();
 

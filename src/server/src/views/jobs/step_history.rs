@@ -12,7 +12,7 @@ use std::{collections::BTreeSet, fmt, num::ParseIntError, ops::RangeInclusive, s
 use raftq_api::{FinalRunView, ReplayState, StepBackoff, StepPage, StepVersion, summary_line};
 use raftq_core::rows::{
     RowReader, TypedRows,
-    workflow::{StepId, read_change, read_step, scan_changes, scan_steps},
+    workflow::{StepId, read_change, read_step, scan_changes},
 };
 use raftq_raft::{Node, StateView};
 use raftq_types::{
@@ -71,7 +71,6 @@ impl HistoryReader {
     pub fn replay_state(&self, rows: &dyn RowReader, job: &Job) -> ReplayState {
         let mut replay = ReplayState::default();
         replay.places = true;
-        replay.compensations = true;
         replay.inherits = true;
 
         replay.received = job.step_state().and_then(|state| state.received);
@@ -85,7 +84,6 @@ impl HistoryReader {
         let last_place = places.map(|places| places.last).max(replay.received);
         replay.last_place = last_place.filter(|_| job.has_steps());
         replay.interrupted = job.step_state().and_then(|state| state.interrupted.clone());
-        replay.compensates_for = undone_failure(rows, job);
         replay.undoing = job.is_undoing();
         replay.started = started_steps(job);
 
@@ -235,17 +233,6 @@ fn started_steps(job: &Job) -> Vec<Arc<str>> {
     let mut seen = BTreeSet::new();
     let names = running.chain(job.step_backoffs().iter().map(|backoff| &backoff.name));
     names.filter(|name| undone_name(name).is_none() && seen.insert(*name)).cloned().collect()
-}
-
-/// Returns the latest failed step of a workflow that is undoing its work.
-fn undone_failure(rows: &dyn RowReader, job: &Job) -> Option<Arc<str>> {
-    let workflow = job.workflow().filter(|_| job.step_state().is_some_and(|state| state.is_undoing))?;
-    let mut latest = None;
-    scan_steps(rows, StepId { job: job.id, position: workflow.first_step }, |_, step| {
-        latest = latest.take().max(step.status.is_failure().then_some((step.order, step.name)));
-        true
-    });
-    latest.map(|(_, name)| name)
 }
 
 pub fn describe_final_run(cause: &FinalRun) -> FinalRunView {

@@ -115,14 +115,15 @@ impl<'a> Planner<'a> {
             members: self.table.members,
             deleted: batch.map_or(0, |batch| batch.deleted),
             reset: batch.is_some_and(|batch| batch.is_reset),
-            records_keys: self.rules.keys_have_directories.then_some(true),
+            records_keys: Some(true),
+            records_files: Some(true),
             // A keyed job might list only its own rows, whose indexes therefore cannot start over.
             in_run: (self.table.lineage.run.is_some() && self.table.lineage.owner.is_none()).then_some(true),
             ..PlanResponse::default()
         };
 
         let is_inquiry = request.rows.is_empty() && request.list_after.is_none() && request.dependents_of.is_empty();
-        if is_inquiry && request.files_of.is_empty() && self.rules.keys_have_directories {
+        if is_inquiry && request.files_of.is_empty() {
             response.directory = self.directory_of_batch();
             response.inherited_directory = self.inherited_directory();
         }
@@ -133,13 +134,12 @@ impl<'a> Planner<'a> {
         response.dependents = self.list_dependents(&request.dependents_of, kind);
         let sought = request.sought_files.into_iter().collect();
         response.files = request.files_of.iter().map(|depends| self.upstream_files(&depends.on, &sought)).collect();
-        response.records_files = self.rules.replacements_restart_output.then_some(true);
         AtIndex { index: self.view.min_index(), value: response }
     }
 
     /// Gives each row the key that a submission would, if another tenant has its derived key.
     fn separate_tenants(&self, versions: &mut [RowVersion]) {
-        for version in versions.iter_mut().filter(|version| self.rules.keys_separate_work && is_derived(&version.key)) {
+        for version in versions.iter_mut().filter(|version| is_derived(&version.key)) {
             // Without a tenant, the row may be a plain lookup of a stored key.
             let Some(tenant) = self.submitter.tenant.clone().or_else(|| version.tenant.clone()) else { continue };
             let owner = KeyOwner { user: Some(self.submitter.user.clone()), tenant: Some(tenant) };
@@ -254,7 +254,7 @@ impl<'a> Planner<'a> {
     /// leaving with its owner.
     fn is_settled(&self, rows: &dyn RowReader, job: &Job, spec: &Spec) -> bool {
         let lineage = lineage::read(rows, job.first_of_chain());
-        (spec.key_directory().is_some() || !self.rules.keys_have_directories)
+        spec.key_directory().is_some()
             && lineage.sharing.map_or(lineage.owner.is_none(), |sharing| sharing.is_direct)
             && self.table.batch.as_ref().is_some_and(|batch| !batch.is_reset)
     }

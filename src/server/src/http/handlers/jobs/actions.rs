@@ -55,12 +55,6 @@ pub async fn unhold(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAns
     bulk::apply_to_job(&call, "unhold", id).await
 }
 
-/// Serves the clients of 0.15.0, which have one request for both.
-pub async fn retry_or_unhold(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
-    let Nothing {} = call.decode_or_empty().await?;
-    propose_for_job(&call, Command::Requeue { ids: vec![id] }).await
-}
-
 pub async fn archive(JobPath(id): JobPath, call: ApiRequest) -> JsonResult<JobAnswer> {
     let Nothing {} = call.decode_or_empty().await?;
     propose_for_job(&call, Command::Archive { ids: vec![id] }).await

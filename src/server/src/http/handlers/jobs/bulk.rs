@@ -1,7 +1,7 @@
 //! POST /v1/jobs/bulk: applies one action to many jobs, one chunk per call.
 //!
 //! `retry` and `unhold` propose the same command, and differ in the jobs that they select: `retry` never lifts a hold,
-//! and `unhold` lifts only holds. The clients of 0.15.0 send `kick`, which retries, and lifts the holds of jobs that
+//! and `unhold` lifts only holds. The beanstalkd gateway sends `kick`, which retries, and lifts the holds of jobs that
 //! it names or of a selection that has nothing to retry.
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -99,10 +99,7 @@ pub async fn bulk(call: ApiRequest) -> JsonResult<NamedAnswer> {
     if request.list_ids && !request.dry_run {
         return Err(ApiError::invalid("list_ids", "requires `dry_run`"));
     }
-    // The node that serves the web UI lists the IDs itself, because the leader can run an older version.
-    if !request.list_ids {
-        call.leader_only().await?;
-    }
+    call.leader_only().await?;
     call.check_level(&verb)?;
     let cursor = BulkCursor::parse(&request, &verb)?;
     let mut selection = BulkSelection::parse(&call, &request, &verb, cursor).await?;

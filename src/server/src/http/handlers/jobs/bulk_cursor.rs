@@ -17,7 +17,7 @@ use raftq_types::{command::Command, ids::JobId};
 use crate::{http::error::ApiError, views::jobs::select::IdCursor};
 
 const HELD_PREFIX: &str = "+";
-/// Marks the stored cursor of a descending cancel, as nodes of version 0.15.0 expect. No job has this bit.
+/// Marks the stored cursor of a descending cancel, as released nodes have stored it. No job has this bit.
 const DESCENDING_BIT: u64 = 1 << 61;
 
 /// The range of job IDs that remains. Both bounds are exclusive.

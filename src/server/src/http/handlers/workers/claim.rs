@@ -5,7 +5,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_api::{Capabilities, ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::WithdrawResponse};
+use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::WithdrawResponse};
 use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
@@ -49,7 +49,7 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     let request: ClaimRequest = call.decode().await?;
     let arrived_at = Instant::now();
     let wait = Duration::from_millis(request.wait_ms);
-    let claim = to_claim(request, supports_undos(&call))?;
+    let claim = to_claim(request)?;
     let offer = build_offer(&call, Claim { credential_key: call.credential_key()?, ..claim })?;
 
     let is_long_poll = !wait.is_zero() && matches!(offer.claim.wanted, ClaimTarget::Queues(_));
@@ -66,12 +66,7 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     // A worker counts its leases from when it sent the request, so it must learn how much of that time was waiting.
     let waited_ms = if is_long_poll { waited_ms(&call, &attempt, arrived_at).await? } else { None };
     let named_ids = offer.claim.wanted.ids().to_vec();
-    reply_with(&call, attempt.index, named_ids, attempt.grants, 0, move |jobs, capabilities| ClaimAnswer {
-        jobs,
-        waited_ms,
-        capabilities,
-    })
-    .await
+    reply_with(&call, attempt.index, named_ids, attempt.grants, 0, move |jobs| ClaimAnswer { jobs, waited_ms }).await
 }
 
 /// DELETE /v1/workers/{id}/offers. A user can withdraw only their own claims, because a claim can use any name.
@@ -86,16 +81,12 @@ pub async fn withdraw(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<Wi
 }
 
 /// The state machine accepts `steps` without `step_outcomes`, because stored log entries have such claims.
-pub(super) fn to_claim(request: ClaimRequest, has_undos: bool) -> Result<Claim, ApiError> {
+pub(super) fn to_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
     if (request.steps || request.undo) && !request.step_outcomes {
         let message = "this option requires `step_outcomes`; upgrade the worker's client, or send both fields";
         return Err(ApiError::invalid(if request.steps { "steps" } else { "undo" }, message));
     }
-    Ok(ClaimRequest { undo: request.undo && has_undos, ..request }.into_queue()?)
-}
-
-pub(super) fn supports_undos(call: &ApiRequest) -> bool {
-    call.http.node.feature_level().rules().workflows_keep_history
+    Ok(request.into_queue()?)
 }
 
 fn build_offer(call: &ApiRequest, claim: Claim) -> Result<Arc<Offer>, ApiError> {
@@ -261,11 +252,11 @@ pub(crate) async fn reply_with<A: serde::Serialize + 'static>(
     named_ids: Vec<JobId>,
     grants: Grants,
     result_count: usize,
-    build_response: impl FnOnce(Vec<ClaimedJob>, Capabilities) -> A + Send + 'static,
+    build_response: impl FnOnce(Vec<ClaimedJob>) -> A + Send + 'static,
 ) -> JsonResult<A> {
     let reply = move |jobs: Vec<ClaimedJob>| {
         let list_bytes = jobs.len() * GRANT_BYTES + result_count * RESULT_BYTES;
-        JsonResponse::with_size_hint(&build_response(jobs, Capabilities::ALL), list_bytes).at_index(index)
+        JsonResponse::with_size_hint(&build_response(jobs), list_bytes).at_index(index)
     };
     if grants.is_empty() {
         return Ok(reply(Vec::new()));

@@ -13,8 +13,7 @@ use raftq_types::{
 };
 
 use super::{
-    claim::{record_response, reply_with, rivals_of, supports_undos, to_claim},
-    older_level,
+    claim::{record_response, reply_with, rivals_of, to_claim},
     record_results::{self, RecordCall},
 };
 use crate::http::{
@@ -35,9 +34,8 @@ type CallResult = Result<LeaseState, Refusal>;
 pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
     params::reject_any(&call.context.path)?;
     let totals = parse_totals(&call.headers);
-    let has_undos = supports_undos(&call);
     let DecodedLeaseCalls { mut items, rejections, mut claim, outputs, finished, records } =
-        call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals, has_undos)).await?;
+        call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
     if call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true") {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
@@ -72,12 +70,8 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
 
     let results = results.into_iter().map(Into::into).collect();
     let results = record_results::complete(&call, committed.index, records, results).await?;
-    reply_with(&call, committed.index, named_ids, claimed, results.len(), move |jobs, capabilities| LeasesAnswer {
-        results,
-        jobs,
-        capabilities,
-    })
-    .await
+    reply_with(&call, committed.index, named_ids, claimed, results.len(), move |jobs| LeasesAnswer { results, jobs })
+        .await
 }
 
 /// Adds the competing offers to the claim, and returns the claim as it was. Returns `None` if no offer can compete.
@@ -154,20 +148,14 @@ struct DecodedLeaseCalls {
 
 impl DecodedLeaseCalls {
     /// Decodes the body. This can be slow, because each item can submit thousands of jobs.
-    fn decode(body: &[u8], totals: &OutputTotals, has_undos: bool) -> Result<Self, ApiError> {
+    fn decode(body: &[u8], totals: &OutputTotals) -> Result<Self, ApiError> {
         let mut request = decode_leases(body)?;
-        if !has_undos {
-            request.items.iter_mut().for_each(older_level::simplify);
-        }
         let outputs = take_outputs(&mut request.items, totals);
         let finished = request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
         let records = record_results::find_calls(&request.items);
 
-        let claim = request.claim.take().map(|claim| convert_claim(claim, has_undos)).transpose()?;
-        let (mut items, mut rejections) = request.apart()?;
-        if !has_undos {
-            older_level::reject_unsupported(&mut items, &mut rejections);
-        }
+        let claim = request.claim.take().map(convert_claim).transpose()?;
+        let (items, rejections) = request.apart()?;
         Ok(Self { items, rejections, claim, outputs, finished, records })
     }
 }
@@ -219,9 +207,9 @@ fn take_outputs(items: &mut [LeaseItem], totals: &OutputTotals) -> Vec<TouchOutp
 
 /// Converts the claim of a lease call. The claim must not wait, because it shares a log entry with the other actions
 /// and would delay their results.
-fn convert_claim(request: ClaimRequest, has_undos: bool) -> Result<Claim, ApiError> {
+fn convert_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
     match request.wait_ms {
-        0 => to_claim(request, has_undos),
+        0 => to_claim(request),
         _ => Err(ApiError::invalid(
             "claim.wait_ms",
             "expected 0, because a claim in a lease call cannot wait; use POST /v1/claim to wait for jobs",

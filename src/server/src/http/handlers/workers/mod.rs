@@ -4,7 +4,6 @@
 pub mod claim;
 pub mod demand;
 pub mod leases;
-mod older_level;
 pub mod pacing;
 mod record_results;
 pub mod stops;

@@ -63,8 +63,7 @@ impl JobSelector {
         let others = self.resolve_group_with(view, requester, |state, named| {
             let owner = state.batch_owner(Some(&requester.user));
             let is_foreign = |batch: &Batch| ![owner, SHARED_OWNER].contains(&&*batch.owner);
-            let is_everyones = named.submitters == Submitters::All && state.rules().explicit_batches;
-            if owner == SHARED_OWNER || !is_everyones || !named.batches.iter().any(is_foreign) {
+            if owner == SHARED_OWNER || named.submitters != Submitters::All || !named.batches.iter().any(is_foreign) {
                 return BTreeSet::new();
             }
 

@@ -95,11 +95,6 @@ fn describe_workflow(parts: &JobParts) -> Vec<String> {
             "the job has undos or marks a code change, so its worker needs a client of 0.16.0 or newer".to_owned(),
         ];
     }
-    if job.status() == Status::Queued && job.shape.needs_outcome_worker {
-        return vec![
-            "the job has abandoned steps or failed waits, so its worker needs a client of 0.13.0 or newer".to_owned(),
-        ];
-    }
     if job.status() == Status::Queued && job.shape.has_steps {
         // Workers declare workflow support only when they claim, so the cluster cannot tell whether one exists.
         return vec!["the job has steps, so only a worker whose client supports workflows can claim it".to_owned()];
