@@ -149,7 +149,7 @@ def parts(contract: Contract) -> list[Part]:
         Part("Cancel", "cancelJob", dict, {}, (aside,)),
         Part("SetPriority", "setPriority", dict, {"priority": 0}, (submitted(contract, job),)),
         Part("Signal", "sendSignal", dict, {"name": "s"}, (submitted(contract, job),)),
-        Part("Bury", "buryJob", dict, {}, (submitted(contract, job),)),
+        Part("Bury", "holdJob", dict, {}, (submitted(contract, job),)),
         Part("Verb", "changeJobs", lambda verb: {"do": {"verb": verb_with(verb), **verb}, **chosen}, {}),
         Part("Bulk", "changeJobs", lambda bulk: {"do": verb_with(bulk), **chosen, **bulk}, {}),
         Part("Archive", "autoarchive", dict, {"all": True}),
@@ -169,7 +169,7 @@ def submitted(contract: Contract, job: Fields) -> int:
 
 def verb_with(fields: Fields) -> str:
     """Returns an action that accepts these fields."""
-    return "priority" if "priority" in fields else "cancel" if fields.keys() & {"kill", "after_op"} else "bury"
+    return "priority" if "priority" in fields else "cancel" if fields.keys() & {"kill", "after_op"} else "hold"
 
 
 def fault(contract: Contract, part: Part, fields: Fields, *, fits: bool) -> Iterator[str]:

@@ -212,10 +212,8 @@ def check_job_changes(contract: Contract) -> None:
     invoke("setPriority", job, body={"priority": -5})
     invoke("setPriority", job, body={"priority": "urgent"}, expect=400)
 
-    invoke("buryJob", job, body={"reason": "r"})
-    invoke("whyJob", job)
-    invoke("kickJob", job)
     invoke("holdJob", job, body={"reason": "r"})
+    invoke("whyJob", job)
     invoke("retryJob", job, expect=409)
     invoke("unholdJob", job)
     invoke("retryJob", job)
@@ -240,12 +238,12 @@ def check_job_changes(contract: Contract) -> None:
     invoke("whyJob", job)
     invoke("archiveJob", job)
     invoke("deleteJob", job)
-    for name in ("kickJob", "buryJob", "unholdJob"):
+    for name in ("holdJob", "unholdJob"):
         invoke(name, job, expect=404)
     for name in ("showJob", "deleteJob", "whyJob", "showLog", "showOutput", "waitJob", "retryJob", "rerunJob"):
         invoke(name, job, expect=404)
 
-    invoke("changeJobs", body={"do": "bury", "reason": "r", "select": {"queue": "change", "status": ["queued"]}, "limit": 2})
+    invoke("changeJobs", body={"do": "hold", "reason": "r", "select": {"queue": "change", "status": ["queued"]}, "limit": 2})
     invoke("changeJobs", body={"do": {"verb": "cancel", "kill": True}, "select": {"ids": [others[0], 10**9]}})
     invoke("changeJobs", body={"do": "kick", "select": {}, "dry_run": True, "after": "1"})
     invoke("changeJobs", body={"do": "leap", "select": {}}, expect=400)

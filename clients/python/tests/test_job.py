@@ -55,8 +55,6 @@ def test_actions_change_a_job(client: raftq.Client, queue: str) -> None:
     with pytest.raises(raftq.Conflict, match="unhold"):
         job.retry()
     assert job.unhold().state == "waiting"
-    with pytest.raises(AttributeError, match="use `hold`"):
-        job.bury()  # type: ignore[attr-defined]
 
     job.set_priority(7)
     job.edit(retries=2)

@@ -191,6 +191,12 @@ def test_keyed_unique_call_can_be_repeated(client: raftq.Client, queue: str) -> 
         client.task(idempotency_key=queue)
 
 
+def test_keyed_unique_call_repeats_request_of_released_client(client: raftq.Client, queue: str) -> None:
+    keyed: Any = client.task(queue, queue=queue, unique_call=True)(abs).using(idempotency_key=queue)
+    first = client.submit(**keyed.spec(1), on_conflict="retry_failed").cancel()
+    assert keyed.delay(1).id == first.id
+
+
 def test_call_with_conflict_policy_is_not_merged() -> None:
     assert [is_mergeable({"unique": "x", "on_conflict": policy}) for policy in ("keep", "replace")] == [True, False]
 

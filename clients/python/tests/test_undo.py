@@ -169,13 +169,13 @@ def test_loop_over_worker_undoes_although_its_handler_reports_success(client: ra
     assert refunds == ["refund"]
 
 
-def test_removed_options_name_their_replacement(flows: Flows) -> None:
+def test_compensation_options_are_rejected(flows: Flows) -> None:
     task: Any = raftq.Task({"job": {"id": 1}, "op": {}, "lease": 1, "lease_ms": 1}, 0, None)  # type: ignore[arg-type]
-    with pytest.raises(TypeError, match="undo=refund"):
+    with pytest.raises(TypeError, match="its own undo"):
         flows.define(int, compensate_on_cancel=True)
-    with pytest.raises(TypeError, match="undo=refund"):
+    with pytest.raises(TypeError, match="no such option"):
         task.using(compensation=True)
-    with pytest.raises(AttributeError, match="undo=refund"):
+    with pytest.raises(AttributeError, match="compensate_on_cancel"):
         task.compensate_on_cancel = True
 
 

@@ -312,7 +312,7 @@ def why(job_id: int) -> Request[list[str]]:
 def _reasons(response: Fields) -> list[str]:
     advice = {"failed": "has failed; retry or cancel it", "on_hold": "is on hold; unhold or cancel it"}
     blockers = [blocker for blocker in response.get("blocked_by") or [] if blocker.get("state") in advice]
-    return [*response["why"], *(f"job {blocker['id']} {advice[blocker['state']]}" for blocker in blockers)]
+    return [*response["explanation"], *(f"job {blocker['id']} {advice[blocker['state']]}" for blocker in blockers)]
 
 
 def explain(job_id: int) -> Request[list[str]]:

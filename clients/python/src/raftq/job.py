@@ -29,15 +29,6 @@ def continuation_of(fields: Mapping[str, Any]) -> int | None:
     return fields.get("latest_continuation") or fields.get("continued_as")
 
 
-def renamed(name: str, replacement: str) -> property:
-    """Returns a property that rejects the former name of a method."""
-
-    def reject(_: object) -> None:
-        raise AttributeError(f"`{name}` no longer exists; use {replacement}")
-
-    return property(reject)
-
-
 class JobFields:
     """The last known state of a job. `fields` is empty until the job has been fetched."""
 
@@ -68,10 +59,6 @@ class JobFields:
     @property
     def _has_only_outcome(self) -> bool:
         return "outcome" in self._fields and not self._has_all_fields
-
-    if not TYPE_CHECKING:
-        kick = renamed("kick", "`retry` or `unhold`")
-        bury = renamed("bury", "`hold`")
 
     def with_submission(self, submitted: endpoints.Submitted) -> Self:
         """Records the result of the job's submission."""

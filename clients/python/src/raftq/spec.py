@@ -25,8 +25,6 @@ OnConflict = Literal["keep", "retry_failed", "skip_succeeded", "add_if_failed", 
 INDEX_KEY = "raftq_index"
 SECONDS_FIELDS = frozenset({"timeout_s", "grace_s", "sleep", "seconds"})
 
-USE_UNDO = 'give each step its own undo instead, as in task.step("charge", charge, order, undo=refund)'
-
 
 class CallKey(str):
     """A `unique` key that was derived from a call instead of chosen by the caller."""

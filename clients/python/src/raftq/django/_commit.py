@@ -14,7 +14,6 @@ from django.db import connections
 from .._base_client import flush_deferred_jobs
 from ..client import Client
 from ..functions import Function
-from ..functions.options import retries_failed_call
 from ._batch import BatchSubmitter, CommittedJob
 from ._limits import check_spec
 from ._testing import is_testing
@@ -106,8 +105,6 @@ def _will_commit(connection: Any) -> bool:
 
 def _submit_call(function: Function[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
     spec = function.spec(*args, **kwargs)
-    if retries_failed_call(function.options, spec):
-        spec["on_conflict"] = "retry_failed"
     submit(CommittedJob(function.client, spec, partial(function.delay, *args, **kwargs)))
 
 

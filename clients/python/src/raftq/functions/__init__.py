@@ -124,7 +124,7 @@ class Function(Generic[P, T]):
         annotation, a tuple arrives as a list. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
         spec = self._call_spec(args, kwargs, is_read=bool(self.client._hooks))  # noqa: SLF001
-        if function_options.retries_failed_call(self.options, spec):
+        if function_options.states_default_policy(self.options, spec):
             spec["on_conflict"] = "retry_failed"
         return Pending(self.client.submit(**cast("Any", spec)))
 

@@ -14,7 +14,7 @@ import warnings
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from ..spec import USE_UNDO, CallKey, FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
+from ..spec import CallKey, FunctionOptions, Spec, expand_shorthands, times_to_ms, unknown_field
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
 from .naming import job_name
@@ -30,8 +30,9 @@ Invocation = dict[str, Any]
 
 def validate(options: Mapping[str, Any]) -> dict[str, Any]:
     """Validates the options and returns a deep copy, because the caller may mutate them. Raises `ValueError` or `TypeError`."""
+    # After a mere warning, a worker would cancel its workflows without cleaning up.
     if "compensate_on_cancel" in options:
-        raise TypeError(f"cannot use compensate_on_cancel: {USE_UNDO}")
+        raise TypeError("invalid option compensate_on_cancel: give each step its own undo")
     unknown = unknown_field(options, FunctionOptions, Spec)
     if unknown is not None:
         # A periodic function is never submitted by hand, so the cluster would not get to reject the option.
@@ -87,9 +88,10 @@ def write(options: Mapping[str, Any], call: Invocation) -> None:
         call["remove"] = options["remove"]
 
 
-def retries_failed_call(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
-    """Returns whether a call states `retry_failed`, because nodes of 0.15.0 default to `keep`."""
-    return bool(options.get("unique_call")) and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False
+def states_default_policy(options: Mapping[str, Any], spec: Mapping[str, Any]) -> bool:
+    """An idempotency key matches only the same request, so a call with one states `retry_failed`, as it does in 0.16.0."""
+    has_both_keys = bool(options.get("unique_call")) and "idempotency_key" in spec
+    return has_both_keys and "on_conflict" not in spec and spec.get("rerun_on_loss") is not False
 
 
 def add_derived_key(spec: dict[str, Any], signature: inspect.Signature | None, call: Invocation) -> None:

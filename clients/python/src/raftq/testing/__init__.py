@@ -3,8 +3,4 @@
 from .node import Node
 from .replays import check_replays
 
-__all__ = ["IgnoredOptionWarning", "Node", "check_replays"]
-
-
-class IgnoredOptionWarning(UserWarning):
-    """A category that test suites name in their warning filters. Inline mode rejects an option instead of ignoring it."""
+__all__ = ["Node", "check_replays"]

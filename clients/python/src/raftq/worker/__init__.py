@@ -194,8 +194,7 @@ class Worker:
             "pid": os.getpid(),
             "queues": self._claim["queues"],
             "kinds": self._claim["kinds"],
-            # Without `rebuilds_bytes`, a client of version 0.15.0 warns that this worker cannot decode its calls.
-            "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"], "rebuilds_bytes": True},
+            "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"]},
             "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
         }

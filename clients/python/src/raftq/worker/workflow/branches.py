@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NamedTuple, Optional, overload
 
-from ...spec import USE_UNDO, collect_specs
+from ...spec import collect_specs
 from ..outcomes import _seconds
 from .captures import pin_variables
 from .step import Step, StepOptions
@@ -45,7 +45,7 @@ class Branches:
     def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, **unknown: None) -> Branches:
         """See `Task.using`."""
         for name in unknown:
-            raise TypeError(f"cannot use the option {name}: {USE_UNDO if name == 'compensation' else 'there is no such option'}")
+            raise TypeError(f"cannot use the option {name}: there is no such option")
         seconds = None if timeout_s is None else _seconds(timeout_s)
         if seconds is not None and not 0 < seconds < math.inf:
             raise ValueError(f"invalid timeout_s {timeout_s!r}: expected a positive number of seconds")

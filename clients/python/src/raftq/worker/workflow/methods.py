@@ -14,7 +14,6 @@ from ..._results import JobResult
 from ..._running_job import submission_check
 from ..._transport.clock import now
 from ...errors import NotFound, StepFailed
-from ...spec import USE_UNDO
 from ..error_text import members_of
 from .branches import Branch, Branches, Winner, enter_race, winner_of
 from .pending_work import HandlerScope, current_scope, is_in_event_loop
@@ -189,11 +188,6 @@ class WorkflowMethods(_BlockingSteps):
         self.has_submitted = False
         self.link = _NO_WORKER
         self.scope: HandlerScope | None = None
-
-    def _reject_compensation(self, _: object) -> None:
-        raise AttributeError(f"cannot use compensate_on_cancel: {USE_UNDO}")
-
-    compensate_on_cancel = property(fset=_reject_compensation)
 
     def using(self, *, timeout_s: float | timedelta | None = None, retries: int | None = None, **unknown: None) -> LimitedSteps:
         """Gives a step its own limits, for example `task.using(timeout_s=30, retries=0).step("pay", charge, order)`."""
