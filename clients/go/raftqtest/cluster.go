@@ -80,12 +80,6 @@ func (c *Cluster) Drain(worker *raftq.Worker) {
 	}
 }
 
-// Advance always fails the test, because only a [Node] has a clock.
-func (c *Cluster) Advance(duration time.Duration) {
-	c.t.Helper()
-	c.t.Fatalf("raftqtest: %v", unsupported("skip "+duration.String()))
-}
-
 // Jobs returns all jobs of a kind in the order of submission.
 func Jobs[A, R any](c *Cluster, kind raftq.Kind[A, R]) []Job[A] {
 	c.t.Helper()

@@ -105,12 +105,6 @@ func TestClient_CallThatNeedsANode_IsRefused(t *testing.T) {
 	}
 }
 
-func TestAdvance_Inline_FailsTheTest(t *testing.T) {
-	recorder := failureRecorder{t, make(chan string)}
-	go raftqtest.New(recorder).Advance(time.Hour)
-	assertRefused(t, <-recorder.message)
-}
-
 func TestDrain_HandlerNeedsANode_FailsTheTestAndHasNoResult(t *testing.T) {
 	var hasStepRun atomic.Bool
 	for name, handler := range map[string]echoHandler{

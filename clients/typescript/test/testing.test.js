@@ -128,7 +128,6 @@ test("call_that_needs_a_node_is_refused", async () => {
   await assert.rejects(raftq.countJobs(), REFUSAL);
   await assert.rejects(raftq.schedules.set("poll", ping.with(1), { everyMs: 1_000 }), REFUSAL);
   await assert.rejects(raftq.request("GET", "/v1/queues"), REFUSAL);
-  assert.throws(() => raftq.advance(1), REFUSAL);
 });
 
 const NEEDS_NODE = {
@@ -161,8 +160,8 @@ test("drain_with_a_worker_that_cannot_run_rejects", async () => {
   await assert.rejects(raftq.drain(raftq.worker()), { code: "invalid" });
 });
 
-test("create_worker_with_a_removed_option_names_its_replacement", () => {
-  assert.throws(() => new TestRaftq().worker({ heartbeatMs: 100 }), { code: "invalid", message: /removed.*leaseMs/ });
+test("create_worker_with_an_unknown_option_fails", () => {
+  assert.throws(() => new TestRaftq().worker({ heartbeatMs: 100 }), { code: "invalid", message: /unknown option/ });
   const handle = () => new TestRaftq().worker().handle(ping, () => null, { compensateOnCancel: true });
-  assert.throws(handle, { code: "invalid", message: /removed.*undo/ });
+  assert.throws(handle, { code: "invalid", message: /compensateOnCancel: unknown option/ });
 });

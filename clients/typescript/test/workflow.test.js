@@ -323,7 +323,6 @@ describe("workflows", { concurrency: 4 }, () => {
     const nothing = () => null;
     const misuses = {
       "another step has this name": (job) => job.step("a", nothing).then(() => job.sleep("a", 0)),
-      "removed; pass `undo`": (job) => job.sleep("a", 0, { compensation: true }),
       "name is reserved": (job) => job.step("undo(a)", nothing),
       "1 to 190 bytes": (job) => job.step("a".repeat(191), nothing, { undo: nothing }),
       "inside the step": (job) => job.step("a", () => sleep(1).then(() => job.sleep("b", 0).catch(nothing))),

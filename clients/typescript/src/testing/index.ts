@@ -5,7 +5,7 @@ import type { JobDefinition } from "../definition.js";
 import { type JobInfo, toJobInfo } from "../job.js";
 import { LeaseKeeper } from "../worker/keeper.js";
 import type { Worker } from "../worker/worker.js";
-import { InlineTransport, unsupportedError } from "./inline.js";
+import { InlineTransport } from "./inline.js";
 
 export { checkReplays } from "./check-replays.js";
 export { type NodeOptions, startNode, type TestNode } from "./node.js";
@@ -56,10 +56,5 @@ export class TestRaftq extends Raftq {
       controller.abort();
       await Promise.allSettled(runs);
     }
-  }
-
-  /** Always throws, because only a node has a clock. */
-  advance(ms: number): never {
-    throw unsupportedError(`skip ${ms} ms`);
   }
 }

@@ -188,7 +188,7 @@ export class InlineTransport implements Transport {
   }
 }
 
-export function unsupportedError(action: string): RaftqError {
+function unsupportedError(action: string): RaftqError {
   const hint = 'test against a real node, with startNode from "raftq/testing"';
   return new RaftqError("unsupported", `cannot ${action} in the inline mode; ${hint}`);
 }

@@ -101,12 +101,11 @@ export class Worker {
   handle<Payload, Result>(
     definition: JobDefinition<Payload, Result, unknown>,
     handler: Handler<NoInfer<Payload>, NoInfer<Result>>,
-    ...removed: never[]
+    ...options: never[]
   ): this {
     this.#checkNotRunning("register handlers before you call run()");
-    if (removed.some((options) => Object.keys(options ?? {}).length > 0)) {
-      throw invalid("options", "compensateOnCancel was removed; pass `undo` to each step that has to be undone");
-    }
+    const [option] = options.flatMap((extra) => Object.keys(extra ?? {}));
+    if (option !== undefined) throw invalid(option, "unknown option; a handler has none");
     if (!(definition instanceof JobDefinition) || typeof handler !== "function") {
       throw invalid("handler", "expected a definition from defineJob() and a function");
     }
@@ -212,12 +211,6 @@ function logFailure(error: unknown, { id, kind, attempt }: ActiveJob, facts: Fai
 }
 
 function checkOptions(options: WorkerOptions): void {
-  if ("heartbeatMs" in options) {
-    throw invalid(
-      "heartbeatMs",
-      "the option was removed; delete it, or set leaseMs, a third of which is the renewal interval",
-    );
-  }
   checkOptionNames(options, OPTION_NAMES);
   const { concurrency = 1, graceMs = 0, abortTimeoutMs = 0, queues } = options;
   checkRange("concurrency", concurrency, 1, MAX_CONCURRENCY);

@@ -60,9 +60,6 @@ export function checkName(field: string, name: string, maxBytes = MAX_NAME_BYTES
 }
 
 export function checkCall({ name, type }: StepIdentity, options: StepOptions<never>): void {
-  if ("compensation" in options) {
-    throw invalid("compensation", "the option was removed; pass `undo` to the step that this one undoes");
-  }
   checkOptionNames(options, OPTION_NAMES[type]);
 
   const { timeLimitMs, retries, undo } = options;

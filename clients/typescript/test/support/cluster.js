@@ -30,19 +30,6 @@ export async function freePorts(count) {
 }
 
 /**
- * A new node of 0.15.0 serves requests before it has raised its feature level.
- *
- * @param {string} server
- * @returns {Promise<boolean>}
- */
-async function isReady(server) {
-  if (!(await fetch(`http://${server}/readyz`)).ok) return false;
-  const response = await fetch(`http://${server}/v1/cluster`);
-  const cluster = await response.json();
-  return response.ok && cluster.feature_level === cluster.feature_level_known;
-}
-
-/**
  * @param {number} size
  * @returns {Promise<{ servers: string[], stop: () => Promise<void> }>}
  */
@@ -81,7 +68,9 @@ export async function startCluster(size = 1) {
   };
 
   try {
-    for (const server of servers) await until(() => isReady(server).catch(() => false));
+    for (const server of servers) {
+      await until(async () => (await fetch(`http://${server}/readyz`).catch(() => undefined))?.ok);
+    }
   } catch (cause) {
     const output = readFileSync(logPath, "utf8");
     await stop();
