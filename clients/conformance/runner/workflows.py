@@ -91,11 +91,11 @@ def lose_worker_during(scenario: Scenario, step: str) -> None:
     scenario.evict_first_worker()
 
 
-def suspend_as_released_worker(scenario: Scenario, job_id: int, outcomes: list[Json], **fields: object) -> None:
+def suspend_as_released_worker(scenario: Scenario, job_id: int, outcomes: list[Json]) -> None:
     """Records the outcomes and opens the wait `approval`, without any receipt, as an earlier release does."""
     claim = {"worker": {"id": scenario.queue}, "queues": [scenario.queue], "kinds": ["workflow"], "start": True}
     (grant,) = scenario.cluster.request("POST", "/v1/claim", claim | {"steps": True, "step_outcomes": True})["jobs"]
     calls = {"record": outcomes, "suspend": [{"name": "approval", "type": "signal", "signal": "approval"}]}
     for verb, steps in calls.items():
-        item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps, **fields}
+        item = {"job": job_id, "lease": grant["lease"], "do": verb, "steps": steps}
         assert scenario.cluster.request("POST", "/v1/leases", {"items": [item]})["results"][0]["ok"]

@@ -254,11 +254,11 @@ def test_step_that_crashed_its_worker_at_once_is_undone(scenario: Scenario) -> N
 
 
 def test_replay_supplies_undos_for_steps_of_released_worker(scenario: Scenario) -> None:
-    job_id = enqueue(scenario, {"run": "mail"}, CHARGE, APPROVAL)
+    job_id = enqueue(scenario, {"run": "mail"}, CHARGE, APPROVAL, FAILING_AUDIT)
     outcomes: list[Json] = [{"name": "mail", "type": "run"}, {"name": "charge", "type": "run", "result": 5}]
-    suspend_as_released_worker(scenario, job_id, outcomes, compensate_on_cancel=True)
+    suspend_as_released_worker(scenario, job_id, outcomes)
 
-    scenario.cancel(job_id)
+    send_signal(scenario, job_id, "approval")
     worker = scenario.worker()
-    assert scenario.finished_job(job_id)["status"] == "canceled"
+    assert scenario.finished_job(job_id)["status"] == "buried"
     assert [(event["name"], event["result"]) for event in worker.events("undo")] == [("charge", 5)]

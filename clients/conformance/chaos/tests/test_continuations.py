@@ -45,7 +45,7 @@ WAIT = {"name": "turn", "type": "signal", "signal": "turn"}
 
 
 def claim(terminal):
-    request = terminal.claim(1, kinds=["account"], steps=True, step_outcomes=True, named_resources={"license": 1})
+    request = terminal.claim(1, kinds=["account"], steps=True, step_outcomes=True, undo=True, named_resources={"license": 1})
     del request["lease_ms"]
     (grant,) = terminal.worker_api.call("POST", "/v1/claim", request)["jobs"]
     return grant
@@ -101,13 +101,14 @@ def test_failures_of_first_job_include_its_continuation(node, terminal):
     assert "overdrawn" in node.administer("failures", str(first))
 
 
-def test_signal_with_spec_during_compensation_starts_successor(terminal):
+def test_signal_with_spec_during_undo_starts_successor(terminal):
     (first,) = terminal.api.submit([account(terminal, unique=terminal.name)])
-    send(terminal, finish(claim(terminal), do="suspend", steps=[WAIT], compensate_on_cancel=True))
+    grant = claim(terminal)
+    send(terminal, finish(grant, do="record", steps=[{"name": "open", "type": "run"}], undos=["open"]))
+    send(terminal, finish(grant, do="suspend", steps=[WAIT]))
     terminal.api.call("POST", f"/v1/jobs/{first}/cancel", {})
     grant = claim(terminal)
-    cancellation = {"name": "turn", "type": "signal", "error": "canceled", "reason": "canceled"}
-    send(terminal, finish(grant, do="record", steps=[cancellation]))
+    send(terminal, finish(grant, do="record", steps=[{"name": "undo(open)", "type": "run"}]))
 
     terminal.api.call("POST", "/v1/signals", {"unique": terminal.name, "name": "turn", "value": 1, "job": account(terminal)})
     send(terminal, finish(grant, outcome="success"))
