@@ -3,7 +3,7 @@
 //! `tests/fixtures/released/*/cli.txt` has a line for each command and flag, with facts such as the accepted values and the
 //! default. Each fact must still hold, and no flag can have become `required`. The facts are followed by example
 //! commands from that release's documentation, in shell syntax. To print the facts of the current version, run
-//! `cargo test --package raftq-cli --lib print_cli_surface -- --ignored --nocapture`.
+//! `cargo test --lib print_cli_surface -- --ignored --nocapture`.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
