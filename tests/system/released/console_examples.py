@@ -17,7 +17,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from local_cluster import ROOT, TEST_PROFILE, Cluster, binary, clean_environment, reserve_port
+from local_cluster import TEST_PROFILE, Cluster, binary, clean_environment, reserve_port
 from programs import Results
 from tree import RELEASED_PYTHON, code_blocks
 from walkthroughs import Walkthrough, list_walkthroughs
@@ -120,11 +120,7 @@ def prepare_home(home: Path, tree: Path, walkthrough: Walkthrough, program: Path
     if walkthrough.module:
         (home / "work" / walkthrough.module).write_text(code_blocks((tree / walkthrough.pages[0]).read_text(), "python")[0])
 
-    is_current = program == binary()
-    modules = [
-        tree / ("clients/python/src" if is_current else RELEASED_PYTHON),
-        (ROOT if is_current else tree) / "examples/orders",
-    ]
+    modules = [tree / ("clients/python/src" if program == binary() else RELEASED_PYTHON), tree / "examples/orders"]
     return {
         **clean_environment(),
         "HOME": str(home),

@@ -17,7 +17,7 @@ VARIABLE_OUTPUT = [
     # The leader plans a new schedule's first run in the background.
     ("^raftq schedule list", r"\tfalse\t-", "\tfalse\tTIME"),
     # A job that has succeeded before the wait begins is not listed.
-    ("^raftq wait .*-g ", r"^\d+\t(success|succeeded)\t0\n", ""),
+    ("^raftq wait .*-g ", r"^\d+\tsucceeded\t0\n", ""),
     # These are instructions for people, even in a pipe.
     ("^raftq cluster init ", r".*\n", ""),
 ]

@@ -19,7 +19,9 @@ Results = dict[str, str | None]
 
 SUITE_TIMEOUT_S = 3600
 
-GUIDES = "README guides/retries guides/schedules guides/limits-and-fairness guides/batches guides/workflows guides/production"
+GUIDES = (
+    "getting-started guides/retries guides/schedules guides/limits-and-fairness guides/batches guides/workflows guides/production"
+)
 PYTHON_PAGES = "clients/python clients/python-workers clients/python-integrations clients/writing-a-worker guides/patterns"
 
 GO_TEST_HEADER = """package manual
@@ -35,7 +37,7 @@ class Suite:
 
 
 def pages(language: str, names: str) -> list[str]:
-    return [f"{'' if name == 'README' else 'docs/'}{name}.md#{language}" for name in names.split()]
+    return [f"docs/{name}.md#{language}" for name in names.split()]
 
 
 def run_examples(tree: Path) -> Results:
@@ -62,7 +64,7 @@ def run_python_testing(tree: Path) -> Results:
     project = tree / "python-testing"
     project.mkdir()
     blocks = code_blocks((tree / "docs/clients/testing.md").read_text(), "python")
-    for name, block in zip(["tasks.py", "test_node.py", "test_fake.py"], blocks, strict=True):
+    for name, block in zip(["tasks.py", "test_node.py", "test_inline.py"], blocks, strict=True):
         (project / name).write_text(block)
     return run_pytest("export PYTHONPATH=${PWD%/*}/clients/python/src", ["--continue-on-collection-errors"], project)
 
@@ -94,12 +96,6 @@ def run_typescript(tree: Path) -> Results:
     if failure := failure_of(run(["node", "build.js"], package)):
         return {"build": failure}
 
-    # The guides are compiled together, so the intended type errors of one would keep the others from running.
-    guides = package / "test/guides.test.js"
-    removed = "compensation: true|compensateOnCancel: true"
-    marked = f'guideProgram(page).replace(/^.*({removed}).*$/gm, "// @ts-expect-error\\n$&"));'
-    guides.write_text(guides.read_text().replace("guideProgram(page));", marked))
-
     manual = "--test-name-pattern=^(run_quick_start|run_testing_example|run_real_node_example|generate_types)_"
     return {**run_node_tests(package, "guides"), **run_node_tests(package, "package", manual)}
 
@@ -116,19 +112,14 @@ def run_node_tests(package: Path, name: str, *selection: str) -> Results:
 
 
 def run_go(tree: Path) -> Results:
-    with_node, with_fake = code_blocks((tree / "docs/clients/testing.md").read_text(), "go")
-    return {
-        "quick-start": run_go_quick_start(tree),
-        "node": run_go_tests(tree, "node", with_node),
-        # The second block uses the definitions of the first.
-        "fake": run_go_tests(tree, "fake", with_node + with_fake),
-    }
+    return {"quick-start": run_go_quick_start(tree), "testing": run_go_tests(tree)}
 
 
-def run_go_tests(tree: Path, name: str, source: str) -> str | None:
-    package = tree / "clients/go" / f"manual{name}"
+def run_go_tests(tree: Path) -> str | None:
+    package = tree / "clients/go/manual"
     package.mkdir()
-    (package / "manual_test.go").write_text(GO_TEST_HEADER + source)
+    blocks = code_blocks((tree / "docs/clients/testing.md").read_text(), "go")
+    (package / "manual_test.go").write_text(GO_TEST_HEADER + "".join(blocks))
     return failure_of(run(["go", "test", "-count=1", "."], package))
 
 
@@ -149,7 +140,7 @@ SUITES = {
             "clients/python/tests/test_manual.py",
             "examples/orders",
             *pages("python", f"{GUIDES} {PYTHON_PAGES} clients/http"),
-            *pages("console", "README clients/python"),
+            *pages("console", "getting-started clients/python"),
         ],
     ),
     "python-testing": Suite(run_python_testing, pages("python", "clients/testing")),

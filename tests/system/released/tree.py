@@ -12,7 +12,7 @@ from local_cluster import ROOT
 RELEASE = subprocess.check_output(["bash", "-c", '. scripts/lib/releases && printf %s "${releases[-1]}"'], cwd=ROOT, text=True)
 VERSION = (ROOT / "tests/fixtures/released" / RELEASE / "version").read_text().strip()
 RELEASED_PATHS = ["README.md", "clients", "docs", "examples", "scripts", "src/api/openapi.json"]
-#: The copy of the release's Python package, because today's workers need today's nodes.
+#: The copy of the release's Python package, which runs with the released binary.
 RELEASED_PYTHON = "released-python"
 
 #: Today's files, as patterns for `Path.glob`.

@@ -32,27 +32,30 @@ def until(condition: str) -> str:
     return f"until ({condition}) >/dev/null 2>&1; do sleep 0.1; done"
 
 
-AWAIT_POOL = until("raftq workers | grep pool-1")
+AWAIT_POOL = until("raftq worker list | grep pool-1")
 
 WALKTHROUGHS = [
     Walkthrough(
         ["docs/getting-started.md"],
         setup="export RAFTQ_PROFILE=test",
         wrappers={
+            "^mkdir raftq-tutorial ": "COMMAND\nmv ../tasks.py .",
             "^raftq node --data-dir ": f"RAFTQ_API=127.0.0.1:7401 RAFTQ_PEER=127.0.0.1:7501 COMMAND\n{until('raftq list')}",
             "^raftq cluster init ": "unset RAFTQ_SERVER\nCOMMAND --api 127.0.0.1:7401 --peer 127.0.0.1:7501",
             "cat data.csv$": EXPECT_FAILURE,
+            # The suite `typescript` runs that language's program.
+            r"^pip install |\bnpm |^node ": OMIT,
             # A dying process can still create files.
             "rm -r ": until("COMMAND"),
         },
+        module="tasks.py",
         starts_nodes=True,
     ),
     Walkthrough(
         ["README.md"],
-        # The quick start builds the checkout, and runs two jobs.
-        setup="raftq submit --wait --array 1-2 -- true",
-        wrappers={"^scripts/|pip install": OMIT},
-        module="tasks.py",
+        # The quick start builds the checkout.
+        setup='mkdir -p target/debug && ln -s "$HOME/bin/raftq" target/debug',
+        wrappers={"^scripts/": OMIT},
     ),
     Walkthrough(
         ["docs/guides/submitting-jobs.md", "docs/guides/managing-jobs.md"],
@@ -75,7 +78,7 @@ WALKTHROUGHS = [
               -d '{"worker": {"id": "w1"}, "queues": ["mail"], "start": true}'
         """,
         wrappers={
-            "^raftq worker --queue ": f"COMMAND &\n{until('raftq workers | grep gpu-1')}\n{AWAIT_POOL}",
+            "^raftq worker --queue ": f"COMMAND &\n{until('raftq worker list | grep gpu-1')}\n{AWAIT_POOL}",
             " w1$": EXPECT_FAILURE,
         },
     ),
