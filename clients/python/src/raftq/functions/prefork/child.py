@@ -32,7 +32,7 @@ from ...worker.slots import TOO_DEEP
 from ...worker.task import Task, as_fail, invoke_handler
 from ...worker.workflow.worker_link import LoanAnswer, SlotLender, WorkerLink
 from ..loader import LoadError, load
-from . import messages
+from . import cuda_context, messages
 from .channel import RESULTS_VARIABLE, Channel
 from .orphans import Orphans, become_subreaper
 
@@ -181,6 +181,8 @@ class ChildRunner(SlotLender):
 
         self._restore_process_state()
         has_leftovers = self._clean_up(task)
+        if claimed.get("gpus"):
+            self._check_gpus(task)
         self._deferring_signals(self._send, messages.TaskFinished(self._item, traceback, has_leftovers))
 
     def _restore_process_state(self) -> None:
@@ -203,6 +205,13 @@ class ChildRunner(SlotLender):
         clean_up = self._orphans.clean_up_after_success if is_clean else self._orphans.clean_up_after_failure
         # Only a new process gets rid of a thread.
         return clean_up() or not task.join_steps(STEP_EXIT_S)
+
+    def _check_gpus(self, task: Task) -> None:
+        """Asks for a new process unless the next function can safely use this one's GPU state."""
+        # No driver reports what a failure has done to a library, such as memory that remains allocated after it ran out.
+        cause = "failed on a GPU" if task.reporting.is_announced else cuda_context.find_problem()
+        if cause is not None:
+            self._notify(messages.GpuUnusable(task.lease, cause))
 
     def _call(self, task: Task) -> Any:
         try:

@@ -14,6 +14,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from contextlib import nullcontext, suppress
+from functools import partial
 from typing import TYPE_CHECKING
 
 from ..._transport.clock import now
@@ -21,6 +22,7 @@ from ...worker._main_thread import join_interruptibly
 from ...worker.lender import OPEN_MAX
 from ...worker.slots import run_guarded
 from .execution import Execution
+from .gpu_shares import GpuShare, share_of
 
 if TYPE_CHECKING:
     from ...worker import Worker
@@ -47,8 +49,10 @@ class Dispatcher:
         self._check_at = math.inf
         #: The tasks that are waiting for a process.
         self._waiting: deque[Task] = deque()
-        #: The tasks for whose devices a process has been started.
-        self._prepared: deque[tuple[Task, ChildProcess]] = deque()
+        #: The tasks that are waiting for a new process with their GPU share.
+        self._preparing: dict[Task, GpuShare] = {}
+        #: Those of them whose process is ready, or will never be because the worker is stopping.
+        self._prepared: deque[tuple[Task, ChildProcess | None]] = deque()
 
         #: One entry for each background thread that is starting or stopping a process.
         self._background: deque[None] = deque()
@@ -123,7 +127,9 @@ class Dispatcher:
 
         while self._prepared:
             task, child = self._prepared.popleft()
-            idle.append(child)
+            del self._preparing[task]
+            if child is not None:
+                idle.append(child)
             run_guarded(self._begin, task)
         while self._waiting and (idle or self._worker.stopping):
             run_guarded(self._begin, self._waiting.popleft())
@@ -134,9 +140,10 @@ class Dispatcher:
             return task.requeue("unstarted")
 
         limit_s = self._pool.limit_s(task)
-        child = self._pool.take_idle(task.claimed.get("gpus"))
-        if child.gpus != task.claimed.get("gpus"):
-            return self._in_background(lambda: self._restart_for(task, child))
+        share = share_of(task)
+        child = self._pool.take_idle(share)
+        if child is None:
+            return self._prepare(task, share)
 
         task.reporting.deliver = self._forward_failure
         execution = Execution(task, limit_s, child, self._worker, self._pool.allow, self._worker.lender.new_loan)
@@ -153,14 +160,22 @@ class Dispatcher:
         self._pool.unannounced.append(failure)
         self._in_background(self._pool.announce_failures)
 
-    def _restart_for(self, task: Task, child: ChildProcess) -> None:
-        """Replaces a child that has other devices than `task`, because GPU libraries read the device list only once."""
-        self._pool.retire([child])
-        replacement = self._pool.start_for(self._worker, task.gpus)
-        if replacement is None:
-            task.requeue("unstarted")
-        else:
-            self._prepared.append((task, replacement))
+    def _prepare(self, task: Task, share: GpuShare) -> None:
+        """Starts a child with the share of `task`, in place of an idle child. Also replaces those that hold a part of the share.
+
+        GPU libraries read the device list only once, and keep their memory until the process exits.
+        """
+        self._preparing[task] = share
+        needed = [*self._preparing.values(), *(execution.child.share for execution in self._executions.values())]
+        child, *others = self._pool.take_displaced(needed) or [self._pool.take_replaceable()]
+        for other in others:
+            self._in_background(partial(self._pool.replace_displaced, other, self._worker))
+
+        def restart() -> None:
+            self._pool.retire([child])
+            self._prepared.append((task, self._pool.start_for(self._worker, share)))
+
+        self._in_background(restart)
 
     def _end_if_over(self, execution: Execution) -> None:
         if not execution.is_over:

@@ -91,6 +91,8 @@ class Execution:
         self.has_exited = False
         #: Whether the function left processes that require a new child.
         self.has_orphans = False
+        #: What the function did that makes the child's GPU state unsafe to reuse.
+        self._gpu_problem: str | None = None
         #: Whether the child can run another function.
         self.is_reusable = False
         #: Whether the child never received the task, so that another child can safely run it.
@@ -158,6 +160,8 @@ class Execution:
             return f"job {self.task.id} was interrupted ({self._reason})"
         if self.has_orphans:
             return f"job {self.task.id} left processes or steps running"
+        if self._gpu_problem:
+            return f"job {self.task.id} {self._gpu_problem}"
         return f"it exited during job {self.task.id}"
 
     def close(self) -> None:
@@ -189,7 +193,7 @@ class Execution:
         self._item = message.item
         self._traceback = message.traceback
         self.has_orphans = message.has_leftovers
-        self.is_reusable = not (self._reason or self.has_orphans)
+        self.is_reusable = not (self._reason or self.has_orphans or self._gpu_problem)
         self.is_over = self._has_returned = True
 
     def _record(self, lease: int, item: str) -> None:
@@ -226,6 +230,8 @@ class Execution:
             self.task.reporting.is_announced = True
             self.task.stop.is_in_hooks = True
             self._hooks_end_at = now() + CLEAN_UP_S
+        elif isinstance(message, messages.GpuUnusable):
+            self._gpu_problem = message.cause
         else:
             self._handle_loan_message(message)
 

@@ -153,6 +153,14 @@ class ReclaimSlot(NamedTuple):
     lease: int
 
 
+class GpuUnusable(NamedTuple):
+    """The child must not run another function on its GPUs. Precedes `TaskFinished`."""
+
+    lease: int
+    #: What the job did, for the log.
+    cause: str
+
+
 class TaskFinished(NamedTuple):
     """The function has returned or raised, and the child is idle."""
 
@@ -243,6 +251,7 @@ TAGS: dict[type[Message], str] = {
     WaitEnded: "goes on",
     LendSlot: "lend",
     ReclaimSlot: "reclaim",
+    GpuUnusable: "gpu unusable",
     TaskFinished: "done",
     FailureAnnounced: "announced",
     ShutdownFinished: "closed",

@@ -39,6 +39,7 @@ from ..options import time_limit
 from . import messages, watchdog
 from .channel import Channel
 from .execution import POLL_INTERVAL_S, Execution
+from .gpu_shares import NO_GPUS, GpuLedger, GpuShare, oversubscribed_devices
 from .launch import Launch, Preloader, SpawnedProcess
 from .orphans import TERM_WAIT_S
 
@@ -59,9 +60,9 @@ ANNOUNCER_START_S = 120.0
 class ChildProcess:
     """The worker's handle to a child process."""
 
-    def __init__(self, launch: Launch, gpus: list[str] | None = None) -> None:
-        """Starts the process. `gpus` lists the devices that `launch` lets it see."""
-        self.gpus = gpus
+    def __init__(self, launch: Launch, share: GpuShare = NO_GPUS) -> None:
+        """Starts the process. `share` has the devices that `launch` lets it see."""
+        self.share = share
         worker_socket, child_socket = socket.socketpair()
         self.results_socket, child_results_socket = socket.socketpair()
         self._results = Channel(self.results_socket)
@@ -235,8 +236,8 @@ class ProcessPool:
         """Starts the first child. Raises `LoadError` if the modules can't be loaded."""
         self._modules = modules
         self._policy = replace
-        #: The devices of a child that no job has needed yet.
-        self._default_gpus: list[str] | None = [] if has_gpus else None
+        self._has_gpus = has_gpus
+        self._gpu_ledger = GpuLedger()
 
         self._preloads = preloads
         self._preloader: Preloader | None = None
@@ -255,7 +256,7 @@ class ProcessPool:
         self.idle: list[ChildProcess] = []
         try:
             #: The configuration that the first child discovered.
-            first, self.found = self._start(None, self._default_gpus)
+            first, self.found = self._start(None, NO_GPUS)
         except LoadError:
             self.close()
             raise
@@ -275,26 +276,34 @@ class ProcessPool:
         with self._announcer_lock:
             while waiting := self.unannounced.copy():
                 try:
-                    self.retire([self._start(None, self._default_gpus, time.monotonic() + ANNOUNCER_START_S)[0]])
+                    self.retire([self._start(None, NO_GPUS, time.monotonic() + ANNOUNCER_START_S)[0]])
                 except (LoadError, OSError) as error:
                     log.error("cannot tell the application of a failure: %s", error)
                     if waiting[0] in self.unannounced.copy():  # The process never got to the hooks.
                         for failure in _drain(self.unannounced):
                             failure.log()
 
-    def _start(
-        self, worker: Worker | None, gpus: list[str] | None, deadline: float = math.inf
-    ) -> tuple[ChildProcess, dict[str, Any]]:
+    def _start(self, worker: Worker | None, share: GpuShare, deadline: float = math.inf) -> tuple[ChildProcess, dict[str, Any]]:
         """Starts a child, waits until it is ready, and returns the child with the configuration that it discovered."""
-        if self._preloads:
-            child = ChildProcess(self._running_preloader(worker, deadline).fork)
-        else:
-            child = ChildProcess(partial(SpawnedProcess, "child", self._modules, gpus), gpus)
+        child = ChildProcess(self._running_preloader(worker, deadline).fork) if self._preloads else self._spawn(worker, share)
         with self._ending_on_error(child):
             configuration = child.ready(worker, deadline)
             for failure in _drain(self.unannounced):
                 child.announce(failure)
         return child, configuration
+
+    def _spawn(self, worker: Worker | None, share: GpuShare) -> ChildProcess:
+        """Starts an interpreter once the processes that held its GPU share have exited."""
+        while share.devices and not self._gpu_ledger.acquire(share, POLL_INTERVAL_S):
+            if worker is not None and worker.stopping:
+                raise LoadError("the worker is stopping")
+
+        devices = list(share.devices) if self._has_gpus else None
+        try:
+            return ChildProcess(partial(SpawnedProcess, "child", self._modules, devices), share)
+        except Exception:
+            self._release_gpus(share)
+            raise
 
     def _running_preloader(self, worker: Worker | None, deadline: float) -> Preloader:
         with self._preloader_lock:
@@ -317,7 +326,7 @@ class ProcessPool:
         self._watchdog.enter(child)
         try:
             yield
-        except LoadError:
+        except Exception:
             self._end(child)
             raise
 
@@ -331,23 +340,42 @@ class ProcessPool:
 
     def start_with_retry(self, worker: Worker) -> None:
         """Starts another child, retrying until that succeeds or `worker` stops."""
-        child = self.start_for(worker, self._default_gpus)
+        child = self.start_for(worker, NO_GPUS)
         if child is not None:
             self.idle.append(child)
 
-    def take_idle(self, gpus: list[str] | None) -> ChildProcess:
-        """Removes the most recently used child that has these devices, or else the least recently used child."""
+    def take_idle(self, share: GpuShare) -> ChildProcess | None:
+        """Removes the most recently used child that has this share."""
         for child in reversed(self.idle):
-            if child.gpus == gpus:
+            if child.share == share:
                 self.idle.remove(child)
                 return child
-        return self.idle.pop(0)
+        return None
 
-    def start_for(self, worker: Worker, gpus: list[str] | None) -> ChildProcess | None:
-        """Returns a new child with these devices, or `None` if `worker` stops first."""
+    def take_replaceable(self) -> ChildProcess:
+        """Removes the least recently used child, preferring those without GPUs, which have no model to load again."""
+        child = min(self.idle, key=lambda child: child.share != NO_GPUS)
+        self.idle.remove(child)
+        return child
+
+    def take_displaced(self, needed: list[GpuShare]) -> list[ChildProcess]:
+        """Removes the idle children whose shares don't fit beside the `needed` ones. The most recently used children stay."""
+        kept = list(needed)
+        displaced = []
+        for child in self.idle[::-1]:
+            if oversubscribed_devices([*kept, child.share]).isdisjoint(child.share.devices):
+                kept.append(child.share)
+            else:
+                log.info("replacing process %s: another job needs its GPU share", child.id)
+                self.idle.remove(child)
+                displaced.append(child)
+        return displaced
+
+    def start_for(self, worker: Worker, share: GpuShare) -> ChildProcess | None:
+        """Returns a new child with this share, or `None` if `worker` stops first."""
         while not worker.stopping:
             try:
-                return self._start(worker, gpus)[0]
+                return self._start(worker, share)[0]
             except (LoadError, OSError) as error:
                 if not worker.stopping:
                     log.error("cannot start a child process, retrying: %s", error)
@@ -395,6 +423,11 @@ class ProcessPool:
         log.warning("replacing process %s: it stopped accepting jobs and exited with code %s", child.id, self._end(child))
         self.start_with_retry(worker)
 
+    def replace_displaced(self, child: ChildProcess, worker: Worker) -> None:
+        """Replaces an idle child with one that has no GPUs."""
+        self.retire([child])
+        self.start_with_retry(worker)
+
     def limit_s(self, task: Task) -> float:
         """Returns the function's own time limit, which applies if the job has none."""
         if task.kind in self.found["kind_limits"]:
@@ -420,7 +453,12 @@ class ProcessPool:
     def _end(self, child: ChildProcess) -> int | None:
         code = child.end()
         self._watchdog.remove(child)
+        self._release_gpus(child.share)
         return code
+
+    def _release_gpus(self, share: GpuShare) -> None:
+        if share.devices:
+            self._gpu_ledger.release(share)
 
 
 def _drain(failures: deque[Failure]) -> Iterator[Failure]:
