@@ -10,7 +10,7 @@ import json
 import pathlib
 from typing import Any
 
-from . import derived_keys, suspended
+from . import derived_keys, keyed_files, suspended
 from .cluster import FORMED, NODES, Cluster, task
 from .contention import Contention
 
@@ -42,6 +42,7 @@ def run_workload(cluster: Cluster) -> dict[str, Any]:
     level = cluster.level()
     commands = [run_command(cluster, "flushed-command")]
     submissions = derived_keys.submit(cluster)
+    files = keyed_files.submit(cluster) if level >= 16 else None
     workflows = suspended.suspend(cluster)
     contention = Contention(cluster)
     contention.run(4)
@@ -58,6 +59,9 @@ def run_workload(cluster: Cluster) -> dict[str, Any]:
         contention.bury_input()
     elif level < 11:
         contention.remove_input()
+    if level >= 16:
+        contention.share_key()
+        contention.submit_from_job()
     contention.run(12)
     wait_for_retries(cluster)
     cluster.submit(task(queue="last", name="last"))
@@ -71,6 +75,7 @@ def run_workload(cluster: Cluster) -> dict[str, Any]:
         "leases": contention.leases(),
         "outputs": dict.fromkeys(commands, OUTPUT_LINES) if level >= OUTPUT_FILES_LEVEL else {},
         "submissions": submissions,
+        "keyed_files": files,
     }
 
 

@@ -1,11 +1,14 @@
-"""Runs the three nodes whose data is recorded."""
+"""Runs the nodes whose data is recorded."""
 
 from __future__ import annotations
 
+import contextlib
 import datetime
 import pathlib
+import shutil
+import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import local_cluster
@@ -18,24 +21,31 @@ FORMED = datetime.datetime(2026, 12, 1, 1, 0, 0, tzinfo=datetime.timezone.utc)
 STARTED_AGAIN = datetime.datetime(2026, 12, 1, 1, 29, 58, tzinfo=datetime.timezone.utc)
 DAY_MS = 86_400_000
 WORKER = {"id": "w1", "host": "worker", "pid": 4321}
+# The environment of the CLI. Before 0.14.0, derived keys covered the last two variables.
+ENVIRONMENT = {"PATH": "/usr/bin:/bin", "USER": "operator", "CONDA_SHLVL": "1", "VSCODE_PID": "7"}
 
 
 class Cluster(local_cluster.Cluster):
-    """Three nodes with shorthands for requests. Their data contains `host`, so the tests start the nodes there too."""
+    """Nodes with shorthands for requests. Their data contains `host`, so the tests start the nodes there too."""
 
-    def __init__(self, program: pathlib.Path, folder: pathlib.Path, host: str) -> None:
+    def __init__(self, program: pathlib.Path, folder: pathlib.Path, host: str, nodes: Sequence[int] = NODES) -> None:
         super().__init__(
             folder,
-            [local_cluster.MemberPorts(7400 + node, 7500 + node, 7500 + node) for node in NODES],
+            [local_cluster.MemberPorts(7400 + node, 7500 + node, 7500 + node) for node in nodes],
             settings=f"[pool]\nsize = 2\n{local_cluster.TEST_PROFILE}",
-            hosts=dict.fromkeys(NODES, local_cluster.Host(host, PRIVATE_HOST)),
+            hosts=dict.fromkeys(nodes, local_cluster.Host(host, PRIVATE_HOST)),
             program=program,
         )
         self.writes = 0
+        self.wall_offset_ms = 0
 
     def start_at(self, clock: datetime.datetime) -> None:
-        self._environment["RAFTQ_TEST_WALL_OFFSET_MS"] = str(round((clock.timestamp() - time.time()) * 1000))
+        self.wall_offset_ms = round((clock.timestamp() - time.time()) * 1000)
+        self._environment["RAFTQ_TEST_WALL_OFFSET_MS"] = str(self.wall_offset_ms)
         self.start()
+
+    def now_ms(self) -> int:
+        return round(time.time() * 1000) + self.wall_offset_ms
 
     def flush(self, *nodes: int) -> None:
         """Restarts the nodes cleanly, which is the only way to make every release write its rows to the store."""
@@ -47,6 +57,10 @@ class Cluster(local_cluster.Cluster):
     def level(self) -> int:
         return int(self.get("/v1/cluster").get("feature_level", 1))
 
+    def basic_steps(self) -> dict[str, Any]:
+        """Returns the claim options of the simplest workflow worker that the release serves."""
+        return {"steps": True, "step_outcomes": True} if self.level() >= 16 else {"steps": True}
+
     def until(self, condition: str, probe: Callable[[], object]) -> None:
         self._until(f"the condition '{condition}'", probe)
 
@@ -56,6 +70,31 @@ class Cluster(local_cluster.Cluster):
             headers["idempotency-key"] = f"store-release/{self.writes}"
             self.writes += 1
         return self.request(method, path, body, node=node, headers=headers)
+
+    def expect_conflict(self, method: str, path: str, body: object = None) -> None:
+        """Sends a request whose rejection the cluster stores with the idempotency key."""
+        try:
+            self.call(method, path, body)
+        except local_cluster.ClusterError as error:
+            if "status 409" not in str(error):
+                raise
+        else:
+            raise SystemExit(f"not rejected: {method} {path}")
+
+    def cli(self, *arguments: str, stdin: str = "", directory: pathlib.Path = pathlib.Path("/")) -> str:
+        """Runs the released CLI, and returns its standard output."""
+        command = [*PRIVATE_HOST, "env", f"--chdir={directory}", f"PWD={directory}", str(self.program), "--server", self.servers]
+        return subprocess.run(
+            [*command, *arguments], input=stdin, env=ENVIRONMENT, check=True, stdout=subprocess.PIPE, text=True
+        ).stdout
+
+    @staticmethod
+    def accepted(response: Any) -> Any:
+        """Returns the results of a request with several items, none of which may be rejected."""
+        rejected = [result for result in response["results"] if not result["ok"]]
+        if rejected:
+            raise SystemExit(f"rejected: {rejected}")
+        return response["results"]
 
     def get(self, path: str) -> Any:
         return self.call("GET", path)
@@ -67,11 +106,7 @@ class Cluster(local_cluster.Cluster):
         self.call("POST", f"/v1/jobs/{job}/{verb}", body)
 
     def submit(self, *specs: dict[str, Any], **batch: object) -> list[int]:
-        results = self.call("POST", "/v1/jobs", {"jobs": specs, **batch})["results"]
-        rejected = [result for result in results if not result["ok"]]
-        if rejected:
-            raise SystemExit(f"rejected: {rejected}")
-        return [result["id"] for result in results]
+        return [result["id"] for result in self.accepted(self.call("POST", "/v1/jobs", {"jobs": specs, **batch}))]
 
     def wait(self, job: int, status: str) -> None:
         self.until(f"job {job} is {status}", lambda: self.get(f"/v1/jobs/{job}")["status"] == status)
@@ -91,16 +126,25 @@ class Cluster(local_cluster.Cluster):
         if not items:
             return
         # Like raftq's own workers, ask the cluster to hold the jobs that a finish submits while the queue is drained.
-        response = self.call("POST", "/v1/leases", {"items": items}, raftq_keep_jobs="true")
-        rejected = [result for result in response["results"] if not result["ok"]]
-        if rejected:
-            raise SystemExit(f"rejected: {rejected}")
+        self.accepted(self.call("POST", "/v1/leases", {"items": items}, raftq_keep_jobs="true"))
 
     def _is_ready(self, node: int) -> bool:
         # The first release reports no feature level.
         responses = [self._send(node, "GET", path) for path in ("/readyz", "/v1/queues", "/v1/cluster")]
         view = responses[-1][1]
         return all(status == 200 for status, _ in responses) and view.get("feature_level") == view.get("feature_level_known")
+
+
+@contextlib.contextmanager
+def fixed_directory(path: pathlib.Path) -> Iterator[None]:
+    """Creates a temporary directory whose path a fixture can contain."""
+    if path.exists():
+        raise SystemExit(f"cannot create {path}: it exists; remove it unless a recording or a test is running")
+    path.mkdir()
+    try:
+        yield
+    finally:
+        shutil.rmtree(path)
 
 
 def task(**more: Any) -> dict[str, Any]:

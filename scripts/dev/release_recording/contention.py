@@ -124,3 +124,21 @@ class Contention:
                 task(queue="inputs", name="invoice", unique="invoice", depends=[[source, ["success"]]]), once=True
             )
             self.cluster.report(self.cluster.claim_from("inputs"), "finish", outcome="success")
+
+    def share_key(self) -> None:
+        """Submits a call for two tenants. Since level 16, each tenant gets a job, so the second one takes an ID."""
+        call = task(queue="inputs", name="tenant-call", unique="0" * 64)
+        jobs = [self.cluster.submit({**call, "tenant": tenant})[0] for tenant in ("north", "south")]
+        self.cluster.report(self.cluster.claim(*jobs), "finish", outcome="success")
+
+    def submit_from_job(self) -> None:
+        """A job submits its own unique key, which takes no ID. A submission in its name after its end takes one."""
+        spec = task(queue="inputs", name="sender", unique="sender")
+        (sender,) = self.cluster.submit(spec)
+        lease = self.cluster.claim(sender)
+        self.cluster.call("POST", "/v1/jobs", {"jobs": [spec]}, raftq_parent_job=str(sender))
+        self.cluster.report(lease, "finish", outcome="success")
+
+        self.cluster.call("POST", "/v1/jobs", {"jobs": [task(queue="inputs", name="late")] * 2}, raftq_parent_job=str(sender))
+        for _ in range(2):
+            self.cluster.report(self.cluster.claim_from("inputs"), "finish", outcome="success")

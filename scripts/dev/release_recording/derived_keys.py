@@ -3,13 +3,10 @@
 from __future__ import annotations
 
 import json
-import subprocess
 from typing import Any
 
-from .cluster import PRIVATE_HOST, Cluster
+from .cluster import ENVIRONMENT, Cluster
 
-# Before 0.14.0, derived keys covered the last two variables.
-ENVIRONMENT = {"PATH": "/usr/bin:/bin", "USER": "operator", "CONDA_SHLVL": "1", "VSCODE_PID": "7"}
 ONCE = ["--once", "--env-inherit"]
 PIPELINE = [
     {"as": "east", "groups": ["sales", "gpu"], "shell": "echo east1"},
@@ -32,10 +29,7 @@ def submit(cluster: Cluster) -> dict[str, Any]:
     for name, (first_level, arguments, stdin) in SUBMISSIONS.items():
         if cluster.level() < first_level:
             continue
-        command = [*PRIVATE_HOST, str(cluster.program), "--server", cluster.servers, "submit", *arguments]
-        printed = subprocess.run(command, input=stdin, env=ENVIRONMENT, check=True, stdout=subprocess.PIPE, text=True).stdout
-
-        jobs = [int(job) for job in printed.split()]
+        jobs = [int(job) for job in cluster.cli("submit", *arguments, stdin=stdin).split()]
         for job in jobs:
             cluster.wait(job, "success")
         submissions[name] = {"arguments": arguments, "stdin": stdin, "environment": ENVIRONMENT, "jobs": jobs}

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-import local_cluster
-
+from . import shell_commands, undos
 from .cluster import DAY_MS, FORMED, WORKER, Cluster, task
 
 
@@ -26,7 +25,7 @@ def workflow(cluster: Cluster) -> list[str]:
     tests/cluster/upgrade/released.rs resumes the workflow, and depends on these names and values.
     """
     (job,) = cluster.submit(task(queue="flow", name="order"))
-    lease = cluster.claim(job, steps=True)
+    lease = cluster.claim(job, **cluster.basic_steps())
     recorded = [{"name": "list", "type": "run", "result": ["a", "b"]}, {"name": "pay", "type": "run", "error": "declined"}]
     cluster.report(lease, "record", steps=recorded)
     cluster.verb(job, "signals", name="address", key="first", value={"city": "Oslo"})
@@ -36,7 +35,9 @@ def workflow(cluster: Cluster) -> list[str]:
         {"name": "cool-off", "type": "sleep", "ms": 900 * DAY_MS},
         {"name": "approval", "type": "signal", "timeout_ms": 900 * DAY_MS},
     ]
-    cluster.report(lease, "suspend", steps=waits)
+    # A worker with step outcomes must name its version of the history.
+    since = {"since": cluster.get(f"/v1/jobs/{job}/replay?lease={lease[job]}")["version"]} if cluster.level() >= 16 else {}
+    cluster.report(lease, "suspend", steps=waits, **since)
 
     first_child = cluster.get(f"/v1/jobs/{job}/steps")["children"][0]["id"]
     cluster.report(cluster.claim(first_child), "finish", outcome="success", result="first")
@@ -140,8 +141,8 @@ def keyed_commands(cluster: Cluster) -> None:
     """Submits a table with the CLI, whose later versions must derive the same keys and revisions."""
     table = cluster.directory / "lanes.csv"
     table.write_text("lane,depth\na,1\nb,2\n")
-    options = ["--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/", "--key", "lane", "--table", table]
-    local_cluster.run_raftq("--server", cluster.servers, "submit", *options, "--", "echo", "{depth}", program=cluster.program)
+    options = ["--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/", "--key", "lane"]
+    cluster.cli("submit", *options, "--table", str(table), "--", "echo", "{depth}")
 
 
 def keyed_rows(cluster: Cluster) -> list[str]:
@@ -278,3 +279,66 @@ def placed_values(cluster: Cluster) -> list[str]:
     cluster.report(lease, "suspend", since=version, steps=[], receipt={})
     cluster.wait(job, "blocked")
     return [f"jobs/{job}/steps", f"jobs/{job}/stream"]
+
+
+def of_level_16(cluster: Cluster) -> list[str]:
+    """Creates the rows and fields that level 16 added, except for those of tokens. Returns the paths under /v1 that show them.
+
+    tests/cluster/upgrade/released.rs continues this work, and depends on the names and values in the following functions.
+    """
+    shell_commands.record(cluster)
+    cluster.call("PATCH", "/v1/schedules/weekly", {"cron": "0 5 * * fri#2", "spec": {"body": "an edited slot"}})
+    return [*limit_sources(cluster), *explicit_batches(cluster), *labeled_rows(cluster), *undos.record(cluster)]
+
+
+def limit_sources(cluster: Cluster) -> list[str]:
+    """Creates a limit group with values of an operator and of a job, and a removed one that a live job still names."""
+    for name in ("mixed", "removed"):
+        cluster.put(f"/v1/limits/{name}", max=2, if_absent=True)
+    cluster.expect_conflict("PUT", "/v1/limits/mixed", {"max": 3, "if_absent": True})
+    cluster.submit(task(queue="limited", limits=["mixed:10/m", "removed"]))
+    cluster.put("/v1/limits/removed", max=None)
+    return ["limits/mixed", "limits/removed"]
+
+
+def explicit_batches(cluster: Cluster) -> list[str]:
+    """Creates a batch without jobs, and one that a job without a key has joined after its callback."""
+    cluster.cli("submit", "--group", "empty", "--commands", "/dev/null")
+
+    member = task(queue="ambiguous", groups=["ambiguous"])
+    callback = task(queue="ambiguous", depends=[["group:ambiguous", ["success"]]])
+    for spec in (member, callback):
+        cluster.report(cluster.claim(*cluster.submit(spec)), "finish", outcome="success")
+    cluster.submit(member)
+    return ["groups/empty", "groups/ambiguous"]
+
+
+def labeled_rows(cluster: Cluster) -> list[str]:
+    """Replaces a row that has an output file, and lets the new job submit a row of its own."""
+
+    def submit_row(key: str, revision: str, **headers: str) -> int:
+        rows = {"rows": [{"key": key, "revision": revision}], "directory": "/srv/study"}
+        (plan,) = cluster.call("POST", "/v1/groups/labeled/plan", rows, 1, **headers)["rows"]
+        spec = {"queue": "labeled", "name": f"{key}-{revision}", "groups": ["labeled"], "shell": f"./align {revision}"}
+        spec |= {"unique": plan["unique"], "stdout_file": f"/srv/study/{key}.log"}
+        files = {"inputs": [{"path": f"/srv/study/{key}.csv", "digest": revision}], "outputs": [f"/srv/study/{key}.bam"]}
+        body = {
+            "once": True,
+            "revisions": [revision],
+            "keys": [{"name": key, "group": "labeled"}],
+            "directory": "/srv/study",
+            "files": [files],
+        }
+        (result,) = cluster.accepted(
+            cluster.call("POST", "/v1/jobs", {"jobs": [{**spec, "index": len(key)}], **body}, 1, **headers)
+        )
+        return int(result["id"])
+
+    for key in ("lung", "liver"):
+        cluster.report(cluster.claim(submit_row(key, "1")), "finish", outcome="success")
+    submit_row("lung", "2")
+    sender = submit_row("liver", "2")
+    lease = cluster.claim(sender)
+    submit_row("genome", "1", raftq_parent_job=str(sender))
+    cluster.report(lease, "finish", outcome="success")
+    return ["groups/labeled", "jobs?group=labeled&key=liver&fields=id,key", "jobs?group=labeled&index=6&fields=id,index"]

@@ -7,7 +7,7 @@ import pathlib
 import urllib.request
 from typing import Any
 
-from . import basics, levels
+from . import basics, levels, rights
 from .cluster import FORMED, Cluster
 
 HOST = "127.0.0.31"
@@ -34,6 +34,9 @@ def record(program: pathlib.Path, folder: pathlib.Path) -> None:
         more_paths += levels.of_level_13(cluster) if level >= 13 else []
         more_paths += levels.of_level_14(cluster) if level >= 14 else []
         more_paths += levels.of_level_15(cluster) if level >= 15 else []
+        if level >= 16:
+            more_paths += levels.of_level_16(cluster)
+            (folder / "secrets.json").write_text(json.dumps(rights.record(cluster), indent=1, sort_keys=True))
 
         basics.drain(cluster)
         cluster.call("POST", "/v1/cluster/snapshot", {}, node=3)
@@ -50,6 +53,9 @@ def answers(cluster: Cluster, more_paths: list[str]) -> dict[str, Any]:
     names.append("jobs?queue=many&status=queued&order=priority&fields=id&limit=1000")
     responses = {name: cluster.get(f"/v1/{name}") for name in [*names, *more_paths]}
     responses["cluster"] = {field: status[field] for field in ("applied", "cluster", "feature_level", "hash")}
+    for token in responses["tokens"]["tokens"]:
+        # Each node knows only the uses that it has seen since its start.
+        token.pop("last_used_at", None)
     responses["limits"] = cluster.get("/v1/limits/db")
 
     listed = cluster.get("/v1/jobs?archived=true&fields=id&limit=1000")

@@ -19,7 +19,7 @@ def suspend(cluster: Cluster) -> dict[str, int]:
         if queue == "approvals":
             charge = {"name": "charge", "type": "run", "result": 1}
             steps = [{"name": "approval", "type": "signal"}, charge, {"name": "review", "type": "signal"}]
-            cluster.report(cluster.claim_from(queue, steps=True), "suspend", steps=steps)
+            cluster.report(cluster.claim_from(queue, **cluster.basic_steps()), "suspend", steps=steps)
         elif queue in INBOXES:
             cluster.report(claim(cluster, queue), "suspend", steps=[item_wait(0)])
             # This signal ends the open wait, and the next one is stored.

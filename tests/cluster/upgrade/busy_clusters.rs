@@ -16,6 +16,8 @@ use crate::harness::{
 
 /// The first entry of the log tail contains this name, and changes no job.
 const TAIL_MARKER: &str = "start-of-tail";
+/// Later rules grant the same leases in this level's tail. They differ in that a signal without a wait wakes its job.
+const LEVEL_WITHOUT_LOSSES: FeatureLevel = FeatureLevel(15);
 
 #[test]
 fn open_busy_cluster_of_each_release_keeps_jobs_leases_and_outputs() {
@@ -58,7 +60,9 @@ fn replay_tail_of_each_unserved_level_by_todays_rules_loses_successes() {
         // The edit itself must lose nothing.
         assert_eq!(job_differences(fixture, &replay_tail(fixture, recorded_level)), Vec::<String>::new());
 
-        if recorded_level < FeatureLevel::OLDEST_SERVED {
+        if recorded_level == LEVEL_WITHOUT_LOSSES {
+            assert_ne!(job_differences(fixture, &replay_tail(fixture, FeatureLevel::NEWEST)), Vec::<String>::new());
+        } else if recorded_level < FeatureLevel::OLDEST_SERVED {
             let lost = lost_successes(fixture, &replay_tail(fixture, FeatureLevel::NEWEST));
             eprintln!("today's rules lose {lost} successes");
             assert!(lost > 0, "the tail does not depend on the rules of level {recorded_level}");

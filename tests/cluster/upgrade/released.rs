@@ -8,8 +8,9 @@ use std::fs;
 
 use serde_json::{Value, json};
 
+use super::undos;
 use crate::harness::{
-    Cluster, Process, SETTLE, Session, eventually,
+    Cli, Cluster, Process, SETTLE, Session, eventually,
     fixtures::{Archive, Fixture},
     raftq_ok,
     responses::compare_responses,
@@ -134,6 +135,13 @@ fn continue_stored_work(release: &Fixture, session: &Session) {
         finish_reader_of_removed_job(release, session);
         assert_value_has_place(release, session);
     }
+    if release.feature_level() >= 16 {
+        run_shell_commands(release, session);
+        finish_job_of_removed_limit(session);
+        assert_batches_are_explicit(session);
+        assert_replacement_restarts_output(session);
+        undos::continue_workflows(release, session.cluster);
+    }
 }
 
 /// The worker registry lists the current leader's pool, which depends on the election.
@@ -248,15 +256,13 @@ fn resubmit_keyed_commands(release: &Fixture, session: &Session) {
     let mut arguments = vec!["submit", "--queue", "lanes", "--group", "lanes", "--name", "lane-{lane}", "--cwd", "/"];
     arguments.extend(["--key", "lane", "--table", table.to_str().expect("the path is UTF-8"), "--", "echo", "{depth}"]);
 
-    let (code, stdout) = Process::output(session.cluster, &arguments);
+    // Since level 16, keyed work belongs to its submitting directory.
+    let stdout = Cli::new(&arguments).client_of(session.cluster).current_dir("/".as_ref()).run_ok().stdout;
 
-    assert_eq!(code, Some(0), "{stdout}");
     assert_eq!(stdout, format!("{}\n{}\n", release.job_named("lane-a"), release.job_named("lane-b")));
 
-    // Without one member, the cluster stays at a level that records no keys.
-    let records_keys = session.post("/v1/groups/lanes/plan", &json!({"rows": []})).ok()["records_keys"] == true;
     let (_, keys) = Process::output(session.cluster, &["list", "--group", "lanes", "-o", "key"]);
-    assert_eq!(keys, if records_keys { "a\nb\n" } else { "-\n-\n" }, "the stored jobs adopt their keys");
+    assert_eq!(keys, "a\nb\n", "the stored jobs adopt their keys");
 }
 
 /// Finishes the replacement of a keyed row, which the old job's dependent and the batch must both follow.
@@ -348,6 +354,51 @@ fn assert_value_has_place(release: &Fixture, session: &Session) {
     let stream = session.get(&format!("/v1/jobs/{id}/stream")).ok().to_string();
     assert_eq!(stream.matches("booked").count(), 1, "{stream}");
     assert_eq!(stream.matches("undone").count(), 1, "{stream}");
+}
+
+/// Runs the waiting commands and each schedule. They succeed only with the shell options and checks of their release.
+fn run_shell_commands(release: &Fixture, session: &Session) {
+    let mut jobs = vec![release.job_named("shell-output")];
+    for case in ["failure", "pipe", "unset", "directory", "background", "venv"] {
+        let schedule = format!("/v1/schedules/shell-{case}");
+        session.post(&format!("{schedule}/run"), &json!({})).ok();
+        jobs.push(session.get(&schedule).ok()["runs"][0]["job"].as_u64().expect("the run has a job"));
+        jobs.push(release.job_named(&format!("shell-{case}")));
+    }
+
+    session.put("/v1/queues/shell", &json!({"paused": false})).ok();
+
+    for job in jobs {
+        session.wait_status(job, "success");
+        assert_eq!(session.get(&format!("/v1/jobs/{job}/output/stdout")).text, "done\n", "job {job}");
+    }
+}
+
+/// The removed limit has stayed only for this job.
+fn finish_job_of_removed_limit(session: &Session) {
+    report(session, &claim(session, "limited"), json!({"do": "finish", "outcome": "success"}));
+
+    let results =
+        session.submit_all(&["removed", "mixed:5"].map(|limit| session.task_with(1, json!({"limits": [limit]}))));
+    assert_eq!(column(&json!(results), "ok"), json!([false, true]));
+    assert_eq!(session.get("/v1/limits/mixed").ok()["max"], 2, "a job cannot change an operator's value");
+}
+
+/// A batch without jobs accepts a callback. A batch that has gained a job since its callback does not.
+fn assert_batches_are_explicit(session: &Session) {
+    let callback = |group: &str| session.task_with(1, json!({"depends": [[group, ["success"]]]}));
+
+    let results = session.submit_all(&["group:empty", "group:ambiguous"].map(callback));
+
+    assert_eq!(column(&json!(results), "ok"), json!([true, false]));
+}
+
+/// The waiting row has replaced a job with the same output file.
+fn assert_replacement_restarts_output(session: &Session) {
+    let grant = claim(session, "labeled");
+    assert_eq!(grant["job"]["name"], "lung-2");
+    assert_eq!(grant["op"]["replaces_stdout"], true);
+    assert_eq!(grant["op"]["declared_outputs"], json!(["/srv/study/lung.bam"]));
 }
 
 /// Returns one field of each object in a list.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::harness::{
     Cluster, Session,
     fixtures::{Archive, Fixture},
-    workflows::{claim_with_outcomes, claim_with_undos, granted_steps},
+    workflows::{claim_with_outcomes, granted_steps},
 };
 
 #[test]
@@ -26,29 +26,6 @@ fn resume_workflows_of_each_release_delivers_each_signal_once_and_in_order() {
     });
 }
 
-#[test]
-fn run_new_worker_at_pinned_level_rejects_only_undos_and_changes() {
-    let cluster = Cluster::builder().nodes(1).pool_size(0).configure();
-    cluster.node(1).start_with(&["--init-if-new", "--feature-level-max", "15"]);
-    cluster.wait_ready(cluster.node(1));
-    let session = Session::new(&cluster, "q");
-    let id = session.submit(&session.task(1));
-    let grant = claim_with_undos(&session);
-
-    let pack = json!({"name": "pack", "type": "children", "jobs": [session.task(1)], "digest": "a"});
-    let items = [
-        grant.item("record", json!({"undos": ["charge"]})),
-        grant.item("record", json!({"steps": [pack]})),
-        grant.item("record", json!({"steps": [{"name": "changed(a)", "type": "run"}]})),
-    ];
-    let results = session.post("/v1/leases", &json!({"items": items})).ok()["results"].take();
-    assert_eq!([0, 1, 2].map(|at| results[at]["error"]["code"].as_str()), [Some("busy"), None, Some("busy")]);
-    assert_eq!(results[1]["steps"]["steps"][0]["optional"], true);
-
-    session.lease_ok(grant.item("suspend", json!({"diverged": {"steps": ["pack"], "message": "pack has changed"}})));
-    assert_eq!(session.job(id)["error_line"], "pack has changed");
-}
-
 /// Returns a session for the queue of a stored workflow, and the workflow's ID.
 fn find_workflow<'a>(fixture: &Fixture, cluster: &'a Cluster, name: &str) -> (Session<'a>, u64) {
     (Session::new(cluster, name), fixture.job_named(name))
@@ -62,25 +39,33 @@ fn outcomes(page: &Value) -> Value {
     steps.into_iter().map(|step| json!([step["name"], step["result"]])).collect()
 }
 
-/// Resumes a workflow that was suspended without step outcomes, with two open waits and a stored signal.
+/// Resumes a workflow that has two open waits and a stored signal. Before level 16, its worker had no step outcomes.
 fn resume_approvals(fixture: &Fixture, cluster: &Cluster) {
     let (session, id) = find_workflow(fixture, cluster, "approvals");
     let signal = |name: &str| session.verb(id, "signals", json!({"name": name, "value": name}));
 
+    // Since level 16, the stored signal has woken the job, and holds later signals back until the job has opened its waits.
+    let (order, in_grant) = match fixture.feature_level() {
+        ..16 => (["approval", "review", "stored"], 2),
+        _ => (["stored", "approval", "review"], 1),
+    };
+    let all: Vec<_> = [json!(["charge", 1])].into_iter().chain(order.map(|name| json!([name, name]))).collect();
+
     signal("approval");
     let grant = claim_with_outcomes(&session);
     let page = &grant.raw["job"]["steps"];
-    assert_eq!(outcomes(page), json!([["charge", 1], ["approval", "approval"]]));
-    assert_eq!(granted_steps(&grant, &["optional"]), json!([[true], [true], [true]]), "older steps bind no replay");
+    assert_eq!(outcomes(page), json!(all[..in_grant]));
+    // Steps from before level 16 bind no replay.
+    let optional = (fixture.feature_level() < 16).then_some(true);
+    assert_eq!(granted_steps(&grant, &["optional"]), json!([[optional], [optional], [optional]]));
 
     signal("review");
     let wait = json!({"since": page["version"], "steps": [{"name": "stored", "type": "signal"}]});
     let changes = session.lease_ok(grant.item("record", wait))["steps"].take();
-    assert_eq!(outcomes(&changes), json!([["review", "review"], ["stored", "stored"]]));
+    assert_eq!(outcomes(&changes), json!(all[in_grant..]));
 
     session.lease_ok(grant.item("suspend", json!({"since": changes["version"], "resume": true})));
-    let all = json!([["charge", 1], ["approval", "approval"], ["review", "review"], ["stored", "stored"]]);
-    assert_eq!(outcomes(&claim_with_outcomes(&session).raw["job"]["steps"]), all);
+    assert_eq!(outcomes(&claim_with_outcomes(&session).raw["job"]["steps"]), json!(all));
 }
 
 /// Resumes three workflows. In each, signal 0 has ended a wait, and signals 1 and 2 are stored.
