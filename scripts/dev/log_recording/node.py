@@ -40,6 +40,8 @@ class Node:
         self.process: subprocess.Popen[bytes] | None = None
         self.wall_offset_ms = START_MS - round(time.time() * 1000)
         self.level = 1
+        #: The newest level that the program supports.
+        self.newest_level = 1
 
         self.tls: ssl.SSLContext | None = None
         self.token: str | None = None
@@ -70,7 +72,9 @@ class Node:
             urllib.request.urlopen(self.url("/readyz"), timeout=5, context=self.tls).close()
         except OSError:
             return False
-        return bool(self.get("/v1/cluster")["feature_level"] == self.level)
+        status = self.get("/v1/cluster")
+        self.newest_level = status["feature_level_known"]
+        return bool(status["feature_level"] == self.level)
 
     def kill(self) -> None:
         if self.process:
@@ -149,6 +153,9 @@ class Node:
         """Returns the job and lease of each claimed job."""
         claimer = {"id": worker, "host": worker, "pid": 1, **({"instance": instance} if instance else {})}
         body = {"worker": claimer, "start": True, "lease_ms": DAY_MS, "max": 100, **options}
+        if self.newest_level >= 16 and options.get("steps"):
+            # These releases no longer serve workflow workers without step outcomes.
+            body.setdefault("step_outcomes", True)
         claimed = self.call("POST", "/v1/claim", body).get("jobs", [])
         return [{"job": item["job"]["id"], "lease": item["lease"]} for item in claimed if "lease" in item]
 

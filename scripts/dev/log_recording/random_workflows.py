@@ -43,7 +43,10 @@ class RandomWorkflows(RandomWorkload):
         # Claims by ID resume recent workflows, which would otherwise wait behind the backlog.
         by_id: Json = {"ids": sorted(set(self.jobs[-8:]))}
         target = self.random.choice([by_id, {"queues": ["entities"]}, {"queues": ["entities"]}, {"queues": QUEUES}])
-        leases = self.node.claim(max=2, steps=True, step_outcomes=self.random.random() < 0.9, **target)
+        support: Json = {"step_outcomes": self.random.random() < 0.9}
+        if self.node.level >= 16:
+            support = {"step_outcomes": True, "undo": self.random.random() < 0.8}
+        leases = self.node.claim(max=2, steps=True, **support, **target)
         self.leases += leases
         self.jobs += [lease["job"] for lease in leases]
 
@@ -74,6 +77,8 @@ class RandomWorkflows(RandomWorkload):
         steps = [self.step_spec() for _ in range(self.random.randint(1, 3))]
         running = [{"name": self.step_name("run"), **self.sample({"retries": self.random.randrange(2)}, 0.5)}]
         details = self.sample({"running": running, "reached": self.random.randrange(6), "compensate_on_cancel": True}, 0.4)
+        if self.node.level >= 16:
+            details |= self.sample({"undos": [spec["name"] for spec in steps if spec["type"] == "run"]}, 0.3)
         self.node.report(leases, "record", steps=list({spec["name"]: spec for spec in steps}.values()), **details)
 
         if self.random.random() < 0.2:
@@ -91,12 +96,24 @@ class RandomWorkflows(RandomWorkload):
         if ending == "suspend":
             suspend(self.node, leases, self.step_spec(), **self.sample({"resume": True}, 0.2))
         elif ending == "success":
+            if self.node.level >= 16:
+                self.run_undos(leases[0])
             self.node.succeed(leases, result=pick(["small", "large" * 300]))
         elif ending == "failure":
             facts = {"retryable": False, "raised_by_handler": True, "failed_steps": [self.step_name(pick(STEP_TYPES))]}
+            if self.node.level >= 16:
+                facts["step_failed"] = True
             self.node.fail(leases, pick(["exception", "time", "lost_contact"]), **self.sample(facts, 0.3))
         else:
             self.node.report(leases, "release", cause=pick(["interrupted", "snoozed"]))
+
+    def run_undos(self, lease: Json) -> None:
+        """Records the pending undos of a job that is undoing its steps."""
+        path = f"/v1/jobs/{lease['job']}/steps"
+        if self.node.get(f"{path}/summary").get("undoing"):
+            for stored in reversed(self.node.get(path)["steps"]):
+                if stored.get("undo") == "pending":
+                    self.node.report([lease], "record", steps=[step(f"undo({stored['name']})", "run")])
 
     def signal(self) -> None:
         pick = self.random.choice
