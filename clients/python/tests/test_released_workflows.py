@@ -1,68 +1,107 @@
-"""Workflows that a worker of 0.15.0 has left waiting, or half compensated, continue with code that declares its undos."""
+"""The workflows, unique calls and schedules that released clients have stored continue with today's client and node.
+
+`scripts/dev/release_recording/clients.py` has recorded them.
+"""
 
 from __future__ import annotations
 
+import json
 import pathlib
 import subprocess
 import sys
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
-from conftest import eventually, until
-from local_cluster import ROOT, clean_environment
-from test_step_outcomes import divergence_of, suspended_at
+import pytest
+from conftest import PACKAGE, eventually, until
+from local_cluster import Cluster, clean_environment
+from released_clients import RELEASES, stored_node
+from test_step_outcomes import divergence_of
 
 import raftq
-from raftq.testing import Node, check_replays
+from raftq.testing import check_replays
 
-RELEASE = "c0f1c4f"
-
-RELEASED_CODE = """
-import raftq
-
-client = raftq.Client()
-
-@client.task("trip", compensate_on_cancel=True)
-def trip():
-    task = raftq.current_task()
-    try:
-        for item in ("flight", "hotel"):
-            task.step(f"book-{item}", str.upper, item)
-        task.wait_for("approval")
-    except raftq.StepFailed:
-        task.using(compensation=True).step("unbook-hotel", str, "hotel")
-        task.using(compensation=True).wait_for("confirmation")
-        task.using(compensation=True).step("unbook-flight", str, "flight")
-        raise
-"""
+#: The fixture of this release has the workflows that a worker of 0.15.0 has left waiting, or half compensated.
+COMPENSATING_FIXTURE = "71a590e"
 
 
-def leave_workflows(node: Node, client: raftq.Client, directory: pathlib.Path) -> list[raftq.Job]:
-    """Returns three waiting jobs, and two whose compensations are open."""
-    archive = subprocess.run(["git", "archive", f"{RELEASE}:clients/python/src"], cwd=ROOT, check=True, capture_output=True)
-    subprocess.run(["tar", "-x", "-C", directory], input=archive.stdout, check=True)
-    (directory / "tasks.py").write_text(RELEASED_CODE)
-
-    environment = {**clean_environment(), "RAFTQ_SERVER": node.address, "PYTHONPATH": str(directory)}
-    with subprocess.Popen([sys.executable, "-m", "raftq", "worker", "tasks"], cwd=directory, env=environment) as worker:
+@contextmanager
+def run_shop(node: Cluster, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+    """Runs Python in the directory of the fixture's application, `shop.py`."""
+    variables = {"RAFTQ_SERVER": node.servers, "PYTHONPATH": str(PACKAGE / "src"), "SHOP_LEDGER": "ledger"}
+    environment = {**clean_environment(), **variables}
+    with subprocess.Popen(
+        [sys.executable, *arguments], cwd=node.directory, env=environment, stdout=subprocess.PIPE, text=True
+    ) as process:
         try:
-            jobs = [suspended_at(client.submit(kind="python:trip", args={"function": "trip"}), "approval") for _ in range(5)]
-            for job in jobs[3:]:
-                suspended_at(job.cancel(), "confirmation")
+            yield process
         finally:
-            worker.terminate()
-    return jobs
+            process.terminate()
 
 
-def test_rewritten_code_resumes_undoes_or_stops_repairably(node: Node, tmp_path: pathlib.Path) -> None:
-    client = node.client()
-    approved, canceled, canceled_early, finished, accepted = leave_workflows(node, client, tmp_path)
+@contextmanager
+def serving(client: raftq.Client) -> Iterator[None]:
+    worker = client.worker(client.functions.queues, client.functions.kinds, 4)
+    thread = threading.Thread(target=worker.run, args=(client.functions.run_in_thread,), daemon=True)
+    with worker:
+        thread.start()
+        try:
+            yield
+        finally:
+            worker.stop()
+            thread.join()
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_unchanged_application_finds_its_keys_and_schedules_and_resumes_its_workflows(
+    release: str, tmp_path: pathlib.Path
+) -> None:
+    with stored_node(release, tmp_path) as (node, answers), raftq.Client(node.servers) as client:
+        shop = answers["shop"]
+        script = "import json, shop; print(json.dumps([shop.call_unique_functions(), shop.reindex.delay('home').id]))"
+        with run_shop(node, "-c", script) as caller:
+            calls, debounced = json.loads(caller.communicate()[0])
+        assert calls == shop["calls"]
+        assert debounced == shop["debounced"]["home"]
+
+        approved, canceled = shop["orders"]["approved"], shop["orders"]["canceled"]
+        client.job(approved["waiter"]).send_signal("approval")
+        client.job(canceled["job"]).cancel()
+        with run_shop(node, "-m", "raftq", "worker", "shop", "--threads", "--queue", "orders,periodic"):
+            client.job(approved["job"]).wait(60)
+            # The second job of the family is the continuation.
+            until(client.job(canceled["family"][1]), status="canceled")
+            assert sorted(client.job(run).wait(60).result for run in shop["runs"].values()) == ["report", "sweep"]
+
+        schedules = node.request("GET", "/v1/schedules")["schedules"]
+        assert [(now["name"], now["next_at"]) for now in schedules] == [
+            (then["name"], then["next_at"]) for then in answers["schedules"]
+        ]
+
+    # The child `book` has succeeded, and the first job has continued, so both have dropped their undos.
+    ledger = (tmp_path / "ledger").read_text().splitlines()
+    assert sorted(ledger, key=lambda line: line[0]) == ["1 ship", "2 undo pack", "2 undo charge"]
+
+
+@pytest.fixture
+def trips(tmp_path: pathlib.Path) -> Iterator[list[raftq.Job]]:
+    """Three waiting jobs, and two whose compensations are open."""
+    with stored_node(COMPENSATING_FIXTURE, tmp_path) as (node, answers), raftq.Client(node.servers) as client:
+        yield [client.job(job) for job in answers["compensating"]]
+
+
+def test_rewritten_code_resumes_undoes_or_stops_repairably(trips: list[raftq.Job]) -> None:
+    approved, canceled, canceled_early, finished, accepted = trips
+    client = approved.client
     effects: dict[int, list[Any]] = {job.id: [] for job in (approved, canceled, canceled_early, finished, accepted)}
     keeps_old_steps: set[int] = set()
 
     def effect(item: str, result: str | None = None) -> None:
         effects[raftq.current_task().id].append([item, result])
 
-    @client.task("trip")
+    @client.task("trip", queue="trips")
     def trip() -> None:
         task = raftq.current_task()
         try:
@@ -78,7 +117,7 @@ def test_rewritten_code_resumes_undoes_or_stops_repairably(node: Node, tmp_path:
 
     assert check_replays(client, ids=[approved.id, canceled.id]) == 2
     canceled_early.cancel()
-    with node.worker(client):
+    with serving(client):
         approved.send_signal("approval").wait(60)
         for job in (canceled.cancel(), canceled_early):
             until(job, status="canceled")

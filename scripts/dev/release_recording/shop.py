@@ -2,6 +2,7 @@
 
 import dataclasses
 import os
+from typing import Any
 
 import raftq
 
@@ -77,7 +78,7 @@ def sweep() -> str:
 def call_unique_functions() -> dict[str, int]:
     """Makes calls whose keys the client derives, and returns their job IDs."""
     order = Order(7, ["caf\u00e9", "tea"])
-    jobs = {
+    jobs: dict[str, Any] = {
         "default": invoice.delay(order),
         "keyword": invoice.delay(order=order, currency="USD"),
         "north": invoice.using(tenant="north").delay(Order(8, [])),
