@@ -1,13 +1,13 @@
-// Runs a job on a node that the fixture of the installed client starts. Then stops a worker through the npm launcher.
+// Runs a job on a node that the fixture of the installed client starts. Then uses the command that npm has linked.
 
 import assert from "node:assert/strict";
-import { spawn } from "node:child_process";
+import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
-import { readFile } from "node:fs/promises";
 import { setTimeout as sleep } from "node:timers/promises";
 import { defineJob } from "raftq";
 import { startNode } from "raftq/testing";
 
+const COMMAND = "node_modules/.bin/raftq";
 const double = defineJob("double");
 
 async function runJob(node) {
@@ -21,9 +21,18 @@ async function runJob(node) {
   }
 }
 
+/** Node.js has a flag of the same name, and would exit because the file exists only on the worker. */
+async function submitWithEnvFile(node) {
+  const file = "/only/on/the/worker.env";
+  const command = ["submit", "--server", node.server, "--queue", "remote", "--env-file", file, "--", "true"];
+  const id = Number(execFileSync(COMMAND, command, { encoding: "utf8" }));
+  const stored = await (await fetch(`${node.server}/v1/jobs/${id}?fields=ops`)).text();
+  assert.ok(stored.includes(`"env_file":"${file}"`), stored);
+}
+
 async function stopLaunchedWorker(node) {
-  const command = ["node_modules/.bin/raftq", "worker", "--server", node.server, "--name", "launched"];
-  const launcher = spawn(process.execPath, command, { stdio: "ignore", timeout: 60_000 });
+  const command = ["worker", "--server", node.server, "--name", "launched"];
+  const launcher = spawn(COMMAND, command, { stdio: "ignore", timeout: 60_000 });
   const exited = once(launcher, "exit");
   try {
     const listWorkers = async () => (await fetch(`${node.server}/v1/workers`)).text();
@@ -31,8 +40,6 @@ async function stopLaunchedWorker(node) {
       assert.ok(launcher.exitCode === null && !launcher.killed, "the worker did not register");
       await sleep(50);
     }
-    const [program] = (await readFile(`/proc/${launcher.pid}/cmdline`, "utf8")).split("\0");
-    assert.match(program, /\/bin\/raftq$/);
     launcher.kill("SIGTERM");
     assert.deepEqual(await exited, [0, null]);
   } finally {
@@ -43,6 +50,7 @@ async function stopLaunchedWorker(node) {
 const node = await startNode();
 try {
   await runJob(node);
+  await submitWithEnvFile(node);
   await stopLaunchedWorker(node);
 } finally {
   await node.stop();
