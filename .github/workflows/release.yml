@@ -56,7 +56,7 @@ jobs:
           if-no-files-found: error
           overwrite: true
 
-  # Both architectures build the same packages of the clients and the npm launcher. This job keeps one copy.
+  # Both architectures build the same packages of the clients and npm's raftq-server. This job keeps one copy.
   collect:
     needs: package
     runs-on: ubuntu-24.04
