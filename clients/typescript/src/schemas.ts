@@ -183,7 +183,7 @@ export type BulkAnswer = {
   would_refuse?: number;
 };
 
-export type BulkVerb = "cancel" | "kick" | "bury" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold" | "edit";
+export type BulkVerb = "cancel" | "kick" | "priority" | "archive" | "delete" | "retry" | "hold" | "unhold" | "edit";
 
 export type Bury = {
   reason?: Text;
@@ -215,21 +215,6 @@ export type Cancel = {
   force?: boolean;
   kill?: boolean;
   reason?: Text;
-};
-
-export type Capabilities = {
-  attempt_facts: boolean;
-  declarations: boolean;
-  devices: boolean;
-  instances: boolean;
-  offers: boolean;
-  prefetch: boolean;
-  release_causes: boolean;
-  step_outcomes: boolean;
-  steps: boolean;
-  stop_requests: boolean;
-  streams: boolean;
-  summaries: boolean;
 };
 
 export type ChangedAuth = {
@@ -295,7 +280,6 @@ export type Claim = {
 };
 
 export type ClaimAnswer = {
-  capabilities?: Capabilities;
   jobs: Grant[];
   waited_ms?: number;
 };
@@ -689,8 +673,6 @@ export type Grant = {
       failures: number;
       wait_ms: number;
     }[];
-    compensates_for?: string;
-    compensations?: boolean;
     emitted?: number;
     inherits?: boolean;
     interrupted?: string[];
@@ -1030,7 +1012,6 @@ export type LeaseItem = {
   atomic_children?: boolean;
   cause?: ReleaseCause;
   checkpoint?: unknown;
-  compensate_on_cancel?: boolean;
   continue_as?: Spec;
   cpu_ms?: number;
   delay_limit?: DelayLimit;
@@ -1064,8 +1045,6 @@ export type LeaseItem = {
   receipt?: {
     backoff?: string[];
     canceled?: boolean;
-    compensating?: boolean;
-    compensations?: string[];
     emitted?: number;
     held?: string[];
     read?: string[];
@@ -1110,7 +1089,6 @@ export type Leases = {
 };
 
 export type LeasesAnswer = {
-  capabilities?: Capabilities;
   jobs: Grant[];
   results: LeaseResult[];
 };
