@@ -91,6 +91,13 @@ fn pattern_examples_print_the_documented_output() {
     check_documented_output("docs/guides/patterns.md");
 }
 
+#[test]
+fn reference_examples_print_the_documented_output() {
+    for page in ["batches", "tables", "files", "jobs"] {
+        check_documented_output(&format!("docs/reference/{page}.md"));
+    }
+}
+
 fn check_documented_output(page: &str) {
     let examples: Vec<Example> = console_blocks(page, "").into_iter().flatten().collect();
     assert!(!examples.is_empty(), "{page} has no examples");
