@@ -1,6 +1,6 @@
 """Workflows in each state of their undos and replays (level 16).
 
-Each has a queue of its own, with the job's name. tests/cluster/upgrade/undos.rs continues them, and depends on these names.
+Each has a queue of its own, with the job's name. tests/cluster/upgrade/released.rs continues them, and depends on these names.
 """
 
 from __future__ import annotations

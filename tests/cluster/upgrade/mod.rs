@@ -11,5 +11,4 @@ mod rolling;
 mod row_comparison;
 mod served_levels;
 mod unbootable_data;
-mod undos;
 mod workflows;

@@ -178,7 +178,7 @@ async fn half_closed_client_gets_immediate_response() {
         (post_request("/v1/jobs", "expect: 100-continue", JOB), r#""id":7"#),
         (get_request("/v1/jobs?queue=default"), r#""id":7"#),
         (get_request("/v1/jobs?queue=large&fields=ops"), r#""next":null"#),
-        (post_request("/v1/claim", "connection: close", claim), r#"{"jobs":[],"#),
+        (post_request("/v1/claim", "connection: close", claim), r#"{"jobs":[]}"#),
         (get_request("/v1/jobs?queue=none&wait_ms=60000"), r#""jobs":[]"#),
         (get_request("/v1/jobs/1/wait?since=99&timeout_ms=60000"), r#"{"unchanged":true}"#),
         (get_request("/v1/events"), "id: "),
