@@ -6,7 +6,7 @@
 mod inline;
 mod process;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 pub(crate) use inline::InlineQueue;
 pub use process::TestNode;
@@ -84,14 +84,6 @@ impl TestCluster {
             self.queue.finish(job.id, outcome)?;
         }
         Ok(())
-    }
-
-    /// Skipping time needs [`TestNode::advance`].
-    ///
-    /// # Panics
-    /// Always.
-    pub fn advance(&self, _duration: Duration) {
-        panic!("{}", self.queue.reject("skipping time"));
     }
 }
 
