@@ -1,4 +1,4 @@
-/** Builds the package into dist/, or with the argument `driver`, the conformance driver into build/driver/. */
+/** Builds the package into dist/, or with the argument `driver`, the conformance driver into build/driver.js. */
 
 import { execFileSync } from "node:child_process";
 import { readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -13,6 +13,9 @@ else buildPackage();
 function buildDriver() {
   for (const directory of ["src", "conformance"]) emitModules(directory, `build/driver/${directory}`);
   writeFileSync("build/driver/src/worker/thread-source.js", `export const THREAD_SOURCE = ${bundleThread()};\n`);
+  // The suite starts hundreds of drivers, and one file loads faster than many.
+  const bundle = { bundle: true, platform: "node", format: "esm", outfile: "build/driver.js" };
+  buildSync({ entryPoints: ["build/driver/conformance/driver.js"], ...bundle });
 }
 
 function buildPackage() {
