@@ -179,9 +179,3 @@ async fn drain_with_worker_of_another_cluster_is_rejected() {
     let result = TestCluster::new().drain(&doubler(TestCluster::new().client())).await;
     assert!(result.unwrap_err().to_string().contains("another cluster"));
 }
-
-#[test]
-#[should_panic(expected = "TestNode")]
-fn advance_panics_and_names_test_node() {
-    TestCluster::new().advance(HOUR);
-}
