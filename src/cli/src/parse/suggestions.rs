@@ -141,8 +141,13 @@ fn field_flag_hint(flag: &str, words: &[OsString]) -> Option<String> {
     let tree = Cli::command();
     let command = words.iter().find_map(|word| tree.find_subcommand(word))?;
     let has_filter = command.get_arguments().any(|argument| argument.get_long() == Some("filter"));
-    has_filter
-        .then(|| format!("unknown flag `--{name}`: to select by this field, use `--filter '{} = VALUE'`", field.name()))
+    // A filter on the status would select other jobs than the state of the same name.
+    let selection = if field == Field::Status {
+        "to select by state, use `--state`".to_owned()
+    } else {
+        format!("to select by this field, use `--filter '{} = VALUE'`", field.name())
+    };
+    has_filter.then(|| format!("unknown flag `--{name}`: {selection}"))
 }
 
 /// What `--concurrency` means for each command. For a worker, clap would suggest `--cores`.
@@ -367,6 +372,7 @@ mod tests {
             ("queue set worker --concurrency 4", "`raftq limit set NAME MAX`"),
             ("status 2", "`raftq show 2`"),
             ("list --kind mail", "--filter 'kind = VALUE'"),
+            ("cancel --status waiting", "use `--state`"),
             ("retry --exit-code=3", "--filter 'exit_code = VALUE'"),
             ("submit --cron @daily -- true", "raftq schedule create"),
             ("submit --memory 4G -- true", "`--ram SIZE`"),
