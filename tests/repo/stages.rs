@@ -36,7 +36,7 @@ impl Checkout {
 #[test]
 fn resume_on_same_tree_skips_only_passed_stages() {
     let checkout = Checkout::new();
-    let stages = "stage a true; stage b false; stage c report_skipped why; stage d not_run why; run_stage e true";
+    let stages = "stage a true; stage b false; stage c report_skipped why; stage d not_run why; build_stage e true";
     checkout.run("all", stages);
 
     let results = checkout.run("all", &format!("resume=yes; {stages}"));
@@ -63,6 +63,14 @@ fn resume_after_edit_during_stage_runs_it_again() {
 }
 
 #[test]
+fn resume_after_failed_build_runs_later_stage_again() {
+    let checkout = Checkout::new();
+    checkout.run("all", "build_stage a false; stage b true");
+
+    assert_eq!(checkout.run("all", "resume=yes; build_stage a true; stage b true"), "passed a\npassed b\n");
+}
+
+#[test]
 fn run_without_resume_repeats_stage_and_forgets_its_pass() {
     let checkout = Checkout::new();
     checkout.run("all", "stage a true");
@@ -73,7 +81,7 @@ fn run_without_resume_repeats_stage_and_forgets_its_pass() {
 
 #[test]
 fn stage_option_runs_only_that_stage_and_the_build() {
-    let results = Checkout::new().run("all", "only_stage=c; run_stage a true; stage b true; stage c true");
+    let results = Checkout::new().run("all", "only_stage=c; build_stage a true; stage b true; stage c true");
 
     assert_eq!(results, "passed a\npassed c\n");
 }
