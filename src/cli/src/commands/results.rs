@@ -32,9 +32,11 @@ const COLUMNS: [(&str, ColumnWidth); 4] = [
 ];
 /// Where `--params` inserts its columns.
 const PARAMS_COLUMNS: std::ops::Range<usize> = 3..3;
+const SELECTION_ADVICE: &str = "select jobs with a flag such as --group; `raftq result ID` prints one job's result, \
+                                and `raftq inputs ID` the results of its dependencies";
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("ids", |ids| ids.hide(true).value_parser(reject::<IdRange>)))]
+#[command(mut_arg("ids", |ids| ids.hide(true).value_parser(reject::<IdRange>(SELECTION_ADVICE))))]
 pub struct ResultsArgs {
     #[command(flatten)]
     select: SelectorArgs,
@@ -88,9 +90,7 @@ struct Totals {
 
 pub async fn run(context: &CliContext, args: ResultsArgs) -> CliResult {
     if !args.select.is_by_property() {
-        return Err(CliError::usage(
-            "select jobs with a flag such as --group, or use `raftq inputs` for the dependencies of a job",
-        ));
+        return Err(CliError::usage(SELECTION_ADVICE));
     }
     lookup::require_selection(context, &args.select).await?;
 

@@ -10,7 +10,7 @@ pub mod selector;
 pub mod suggestions;
 pub mod units;
 
-/// The value parser of an argument that a command shares with others, but does not accept itself.
-pub fn reject<T>(_: &str) -> Result<T, &'static str> {
-    Err("this command does not accept it")
+/// Returns the value parser of an argument that a command shares with others, but does not accept itself.
+pub fn reject<T: 'static>(advice: &'static str) -> impl Fn(&str) -> Result<T, &'static str> + Clone + 'static {
+    move |_| Err(advice)
 }

@@ -67,7 +67,7 @@ pub struct SpecArgs {
     /// none]
     #[arg(help_heading = "Deduplication", long, value_name = "KEY", conflicts_with = "unique_command")]
     unique: Option<String>,
-    /// Derive the unique key from the command and the working directory
+    /// Derive the unique key from the command and its environment
     #[arg(help_heading = "Deduplication", long)]
     unique_command: bool,
     /// Release the unique key when the job starts instead of when the job finishes

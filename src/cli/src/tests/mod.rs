@@ -38,10 +38,10 @@ fn parse_errors_are_one_sentence() {
 }
 
 #[test]
-fn parse_shared_argument_that_does_not_apply_fails() {
-    for line in ["raftq results 17", "raftq edit 17 --depends 16"] {
+fn parse_shared_argument_that_does_not_apply_names_alternative() {
+    for (line, advice) in [("raftq results 17", "`raftq result ID`"), ("raftq edit 17 --depends 16", "a new job")] {
         let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
-        assert!(error.to_string().contains("this command does not accept it"), "{line}: {error}");
+        assert!(error.to_string().contains(advice), "{line}: {error}");
     }
 }
 

@@ -225,7 +225,7 @@ fn adapt_flag(flag: Arg) -> Arg {
     match flag.get_id().as_str() {
         "args" => flag.requires(Resettable::Reset).help("Arguments to merge into the job's own, as JSON or @FILE"),
         "limit" => flag.help("Replace the job's limit groups, in the syntax of `raftq submit --limit`. Repeatable"),
-        "depends" => flag.hide(true).value_parser(reject::<Depends>),
+        "depends" => flag.hide(true).value_parser(reject::<Depends>("dependencies cannot change; submit a new job")),
         "command" => flag.help("New program and arguments"),
         _ => {
             let help = flag.get_help().map_or_default(ToString::to_string);
