@@ -73,5 +73,5 @@ fn results_without_selection_fail() {
     let output = bash(&Cluster::of_one(), "raftq results");
 
     assert_eq!(output.code, 2);
-    assert!(output.stderr.contains("use `raftq inputs`"), "{}", output.stderr);
+    assert!(output.stderr.contains("`raftq inputs ID` the results of its dependencies"), "{}", output.stderr);
 }
