@@ -57,13 +57,22 @@ func (c Config) withDefaults() Config {
 	if c.Token == "" && c.TokenFile == "" {
 		c.Token, c.TokenFile = os.Getenv("RAFTQ_TOKEN"), os.Getenv("RAFTQ_TOKEN_FILE")
 	}
-	if c.Token == "" && c.TokenFile == "" {
+	if c.Token == "" && c.TokenFile == "" && c.namesOnlyJobCluster() {
 		c.TokenFile = os.Getenv("RAFTQ_JOB_TOKEN_FILE")
 	}
 	c.CAFile = cmp.Or(c.CAFile, os.Getenv("RAFTQ_CA"))
 	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	return c
+}
+
+// namesOnlyJobCluster reports whether all servers belong to the cluster of the job that runs this process.
+func (c Config) namesOnlyJobCluster() bool {
+	// A worker of 0.16.0 sets only RAFTQ_SERVER.
+	jobServers := cmp.Or(os.Getenv("RAFTQ_JOB_SERVER"), os.Getenv("RAFTQ_SERVER"))
+	_, own, _ := Config{Servers: strings.Split(jobServers, ",")}.endpoints()
+	_, addresses, err := c.endpoints()
+	return err == nil && !slices.ContainsFunc(addresses, func(address string) bool { return !slices.Contains(own, address) })
 }
 
 // endpoints returns the scheme that all nodes use, and the host:port of each node.

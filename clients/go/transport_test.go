@@ -54,6 +54,30 @@ func TestCall_InsideAJob_SendsItsCredentialUnlessATokenIsSet(t *testing.T) {
 	}
 }
 
+func TestCall_InsideAJob_SendsItsCredentialOnlyToItsCluster(t *testing.T) {
+	var authorization atomic.Value
+	record := func(_ http.ResponseWriter, r *http.Request) { authorization.Store(r.Header.Get("Authorization")) }
+	own, other := serve(t, record), serve(t, record)
+	t.Setenv("RAFTQ_JOB_TOKEN_FILE", writeFile(t, filepath.Join(t.TempDir(), "token"), "job"))
+
+	for _, test := range []struct {
+		jobServer, server string
+		servers           []string
+		wantHeader        string
+	}{
+		{own, other, []string{own}, "Bearer job"},
+		{own, other, nil, ""},
+		{own, own, []string{own, other}, ""},
+		{"", own, []string{other}, ""},
+	} {
+		t.Setenv("RAFTQ_JOB_SERVER", test.jobServer)
+		t.Setenv("RAFTQ_SERVER", test.server)
+		e := newEnvironment(t, raftq.Config{Servers: test.servers, Timeout: patience})
+		assertIs(t, e.client.Do(e.ctx, "GET", "/v1/auth", nil, nil), nil)
+		assertEqual(t, authorization.Load(), any(test.wantHeader))
+	}
+}
+
 func TestCall_TokenFileChanges_SendsTheLatestUsableToken(t *testing.T) {
 	var authorization atomic.Value
 	path := writeFile(t, filepath.Join(t.TempDir(), "token"), "one\n")

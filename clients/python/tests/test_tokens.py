@@ -152,6 +152,7 @@ def test_explicit_token_comes_first_then_the_file_then_the_variable(
     assert shown() is None
     (tmp_path / "job").write_text("job")
     monkeypatch.setenv("RAFTQ_JOB_TOKEN_FILE", str(tmp_path / "job"))
+    monkeypatch.setenv("RAFTQ_JOB_SERVER", mock.address)
     assert shown() == "Bearer job"
     monkeypatch.setenv("RAFTQ_TOKEN", "one")
     assert shown() == "Bearer one"
@@ -160,6 +161,19 @@ def test_explicit_token_comes_first_then_the_file_then_the_variable(
     assert shown() == "Bearer two"
     assert shown(token=TOKEN) == f"Bearer {TOKEN}"
     assert mock.requests[-1].headers["raftq-forward"] == "0"
+
+
+@pytest.mark.parametrize("variable", ["RAFTQ_JOB_SERVER", "RAFTQ_SERVER"])
+def test_job_credential_goes_only_to_its_cluster(variable: str, tmp_path: pathlib.Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "job").write_text("job")
+    monkeypatch.setenv("RAFTQ_JOB_TOKEN_FILE", str(tmp_path / "job"))
+    monkeypatch.setenv("RAFTQ_SERVER", "other:1")
+    monkeypatch.setenv(variable, "a:1,https://b:2")
+
+    tokens = [raftq.Client(servers).token for servers in ("b:2, a:1", "https://a:1", "a:1,other:1", "a:2")]
+
+    assert tokens == ["job", "job", None, None]
+    assert raftq.Client().token == ("job" if variable == "RAFTQ_SERVER" else None)
 
 
 def test_invalid_token_is_not_echoed(tmp_path: pathlib.Path) -> None:

@@ -27,10 +27,20 @@ test("resolve_explicit_token_overrides_the_token_file_variable", () => {
 });
 
 test("resolve_job_credential_is_the_last_source_of_a_token", () => {
-  const job = { RAFTQ_JOB_TOKEN_FILE: "/job" };
+  const job = { RAFTQ_JOB_TOKEN_FILE: "/job", RAFTQ_SERVER: "a:1" };
   assert.equal(resolveConfig({}, job).tokenFile, "/job");
   assert.equal(resolveConfig({}, { ...job, RAFTQ_TOKEN: "own" }).tokenFile, undefined);
   assert.equal(resolveConfig({}, { ...job, RAFTQ_TOKEN_FILE: "/own" }).tokenFile, "/own");
+});
+
+test("resolve_job_credential_goes_only_to_its_cluster", () => {
+  for (const variable of ["RAFTQ_JOB_SERVER", "RAFTQ_SERVER"]) {
+    const env = { RAFTQ_JOB_TOKEN_FILE: "/job", RAFTQ_SERVER: "other:1", [variable]: "a:1,https://b:2" };
+    const tokenFile = (servers) => resolveConfig({ servers }, env).tokenFile;
+    const tokenFiles = ["b:2, a:1", "https://a:1", "a:1,other:1", "a:2"].map(tokenFile);
+    assert.deepEqual(tokenFiles, ["/job", "/job", undefined, undefined]);
+    assert.equal(tokenFile(undefined), variable === "RAFTQ_SERVER" ? "/job" : undefined);
+  }
 });
 
 test("resolve_bad_option_is_invalid", () => {

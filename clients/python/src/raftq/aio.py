@@ -30,7 +30,6 @@ from ._transport.async_connection import connect
 from ._transport.async_session import AsyncSession
 from ._transport.clock import now
 from ._transport.connection import CHUNK_SIZE
-from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
 from ._transport.session import Session
@@ -89,7 +88,7 @@ class Client(PicklableClient):
     ) -> None:
         self.timeout = timeout
         servers, ca, token_file = apply_directory(servers, ca, token, token_file)
-        self._nodes = NodeSelector(servers, ca, Credentials(token, token_file))
+        self._nodes = NodeSelector(servers, ca, token, token_file)
         super().__init__(self._nodes.given, ca, token, token_file, user, timeout)
         self._user = user
         self._hooks = SubmitHooks()

@@ -21,7 +21,6 @@ from ._pickling import PicklableClient
 from ._slot_loan import blocking_wait
 from ._submission import H, SubmitHooks
 from ._transport.clock import now
-from ._transport.credentials import Credentials
 from ._transport.directory import apply_directory
 from ._transport.nodes import NodeSelector
 from ._transport.tls import Path
@@ -79,7 +78,7 @@ class Client(BaseClient, PicklableClient):
         queue_settings: Mapping[str, QueueSettings] | None = None,
     ) -> None:
         servers, ca, token_file = apply_directory(servers, ca, token, token_file)
-        BaseClient.__init__(self, NodeSelector(servers, ca, Credentials(token, token_file)), user, timeout)
+        BaseClient.__init__(self, NodeSelector(servers, ca, token, token_file), user, timeout)
         PicklableClient.__init__(self, self._nodes.given, ca, token, token_file, user, timeout)
         self._hooks = SubmitHooks()
         self._batchers = Batchers(ThreadBatcher, self.call)

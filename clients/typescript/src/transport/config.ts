@@ -48,12 +48,15 @@ export function resolveConfig(options: ClientOptions, env: NodeJS.ProcessEnv = p
   const caFile = options.ca === undefined ? (options.caFile ?? variable("RAFTQ_CA") ?? stored?.caFile) : undefined;
   const ca = loadCa(options.ca, caFile);
   const schemes = [first, ...others].map((server) => server.scheme);
+  const nodes: ConnectionConfig["nodes"] = [first.node, ...others.map((server) => server.node)];
   const token = options.token ?? variable("RAFTQ_TOKEN");
   const givenFile = options.tokenFile ?? (options.token === undefined ? variable("RAFTQ_TOKEN_FILE") : undefined);
-  const fallbackFile = stored?.tokenFile ?? variable("RAFTQ_JOB_TOKEN_FILE");
+  // A worker of 0.16.0 sets only `RAFTQ_SERVER`.
+  const isJobCluster = listsAll(variable("RAFTQ_JOB_SERVER") ?? variable("RAFTQ_SERVER") ?? "", nodes);
+  const fallbackFile = stored?.tokenFile ?? (isJobCluster ? variable("RAFTQ_JOB_TOKEN_FILE") : undefined);
   const tokenFile = givenFile ?? (token === undefined ? fallbackFile : undefined);
   return {
-    nodes: [first.node, ...others.map((server) => server.node)],
+    nodes,
     tls: schemes.includes("https") || (ca !== undefined && !schemes.includes("http")),
     ca,
     // The paths must survive a later `process.chdir`.
@@ -111,6 +114,15 @@ function readDirectory(path: string, named: Server[] | undefined): StoredCredent
     tokenFile: join(path, "token"),
     hasClusterCa: scheme === undefined && existsSync(join(path, "ca-version")),
   };
+}
+
+/** A malformed list names no node. */
+function listsAll(servers: string, nodes: readonly string[]): boolean {
+  try {
+    return new Set(parseServers(servers).map(({ node }) => node)).isSupersetOf(new Set(nodes));
+  } catch {
+    return false;
+  }
 }
 
 function readAddresses(path: string): Server[] {

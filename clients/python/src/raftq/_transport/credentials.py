@@ -27,15 +27,15 @@ REMIND_S = 86_400.0
 class Credentials:
     """The source of a client's token.
 
-    The order of precedence is `token` or `token_file`, then `RAFTQ_TOKEN_FILE`, then `RAFTQ_TOKEN`, then the credential of the
-    job that runs this process. A token file is reloaded when it changes, because a worker can outlive its token.
+    The order of precedence is `token` or `token_file`, then `RAFTQ_TOKEN_FILE`, then `RAFTQ_TOKEN`, then `job_file`. A token file
+    is reloaded when it changes, because a worker can outlive its token.
     """
 
-    def __init__(self, token: str | None = None, token_file: Path | None = None) -> None:
+    def __init__(self, token: str | None = None, token_file: Path | None = None, job_file: str | None = None) -> None:
         if token is not None and token_file is not None:
             raise ValueError("cannot use both token and token_file: pass either argument alone")
 
-        file = (token_file or _file_from_environment()) if token is None else None
+        file = (token_file or _file_from_environment(job_file)) if token is None else None
         # The process may change its working directory later.
         self._file = os.path.abspath(file) if file else None
         self._file_version = file_version(self._file)
@@ -74,9 +74,8 @@ class Credentials:
             log.warning("this token expires on %s; ask an administrator to run `raftq token renew`", expiry_text)
 
 
-def _file_from_environment() -> str | None:
-    job_file = None if os.environ.get("RAFTQ_TOKEN") else os.environ.get("RAFTQ_JOB_TOKEN_FILE")
-    return os.environ.get("RAFTQ_TOKEN_FILE") or job_file
+def _file_from_environment(job_file: str | None) -> str | None:
+    return os.environ.get("RAFTQ_TOKEN_FILE") or (None if os.environ.get("RAFTQ_TOKEN") else job_file)
 
 
 def _checked(text: str, source: str) -> str:

@@ -6,6 +6,7 @@ import os
 import threading
 from collections import Counter
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 
 from .addresses import AddressBook
 from .clock import now
@@ -39,11 +40,25 @@ def split_servers(servers: str | Iterable[str]) -> list[str]:
     return [part for text in texts for part in text.split(",") if part.strip()]
 
 
+def _job_token_file(nodes: Collection[str]) -> str | None:
+    """Returns the credential of the job that runs this process, if all of `nodes` belong to that job's cluster."""
+    # A worker of 0.16.0 sets only `RAFTQ_SERVER`.
+    job_servers = os.environ.get("RAFTQ_JOB_SERVER") or os.environ.get("RAFTQ_SERVER", "")
+    with suppress(ValueError):
+        if set(map(authority, split_servers(job_servers))).issuperset(nodes):
+            return os.environ.get("RAFTQ_JOB_TOKEN_FILE")
+    return None
+
+
 class NodeSelector:
     """The known nodes of one cluster, shared by all connections of a client."""
 
     def __init__(
-        self, servers: str | Iterable[str] | None, ca: Path | None = None, credentials: Credentials | None = None
+        self,
+        servers: str | Iterable[str] | None,
+        ca: Path | None = None,
+        token: str | None = None,
+        token_file: Path | None = None,
     ) -> None:
         if servers is None:
             servers = os.environ.get("RAFTQ_SERVER") or DEFAULT
@@ -59,7 +74,7 @@ class NodeSelector:
 
         self.security = TlsConfig(listed, ca)
         self.guard = ClusterGuard(self._configured, trusts_members=self.security.has_cluster_ca)
-        self.credentials = credentials or Credentials()
+        self.credentials = Credentials(token, token_file, _job_token_file(self._configured))
         self.named = ",".join(self.security.scheme + node for node in self._known)
         self.addresses = AddressBook()
 

@@ -8,7 +8,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
-from .._transport.credentials import Credentials
 from .._transport.nodes import NodeSelector
 from .._waiting import SharedWaiter
 
@@ -22,7 +21,7 @@ def redirected(client: Client, servers: str) -> Iterator[None]:
     settings = client.settings
     waiter = client._waiter
 
-    with client._using_nodes(NodeSelector(servers, None, Credentials(""))):
+    with client._using_nodes(NodeSelector(servers, token="")):
         client.settings = {**settings, "servers": servers, "ca": None, "token": "", "token_file": None}
         client._waiter = SharedWaiter(client.session)
         client.functions.workers.invalidate()

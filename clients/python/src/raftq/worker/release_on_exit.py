@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from .. import _endpoints as endpoints
-from .._transport.credentials import Credentials
 from .._transport.directory import apply_directory
 from .._transport.nodes import NodeSelector
 from .._transport.session import Session
@@ -82,7 +81,7 @@ def main() -> None:
         orphan_reaper.kill_marked(request["mark"])
 
     servers, ca, token_file = apply_directory(sys.argv[1], None, request["token"], None)
-    session = Session(NodeSelector(servers, ca, Credentials(request["token"], token_file)), user=None)
+    session = Session(NodeSelector(servers, ca, request["token"], token_file), user=None)
     try:
         session.call(endpoints.leases([item.encode() for item in request["items"]]), _TIMEOUT_S)
     except Error:
