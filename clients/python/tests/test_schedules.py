@@ -13,7 +13,7 @@ from fake_node import Mock, refusal
 from local_cluster import binary
 
 import raftq
-from raftq.functions.schedules import sync_schedules
+from raftq.functions.schedules import sync_in_background, sync_schedules
 from raftq.testing import Node
 
 MODULE = """
@@ -65,6 +65,35 @@ def test_run_of_undeclared_schedule_waits_until_a_deploy_removes_it(options: dic
             admin.set_schedule("purge", purge.spec(), cron="@yearly")
             assert new.deploy("shop", prune=True) == []
             assert admin.job(admin.request("POST", "/v1/schedules/purge/run")["id"]).wait(60).result == "purged"
+
+
+def test_worker_fails_if_another_queue_has_its_schedule(mock: Mock) -> None:
+    mock.answers = [refusal("conflict", 409, cause="schedule_of_other_queue")]
+    client = raftq.Client(mock.address)
+    client.task("report", cron="@daily")(lambda: None)
+    worker = client.worker()
+
+    sync_in_background(client, client.functions.schedules, worker.abort).join(10)
+
+    assert worker.stopping
+    with pytest.raises(raftq.Conflict):
+        worker.check()
+
+
+def test_prune_leaves_schedule_and_runs_of_another_queue(node: Node) -> None:
+    staging, production = node.client(), node.client()
+    staging.task("purge", queue="staging", cron="@yearly")(lambda: None)
+    production.task("purge", queue="production")(lambda: None)
+    sync_schedules(staging, staging.functions.schedules)
+    run = staging.run_schedule("purge")
+    assert production.deploy("shop", prune=True) == []
+
+    staging.remove_schedule("purge")
+    periodic = node.client()
+    periodic.task("purge", queue="production", cron="@yearly")(lambda: None)
+    periodic.deploy("shop")
+    assert production.deploy("shop", prune=True) == [("schedule", "purge", "remove")]
+    assert run.refresh().status == "queued"
 
 
 def test_forbidden_schedules_share_one_warning(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:

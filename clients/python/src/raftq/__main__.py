@@ -164,7 +164,7 @@ def _work(parser: argparse.ArgumentParser, args: argparse.Namespace, arguments: 
     except LoadError as error:
         parser.error(str(error))
     except ApiError as error:
-        log.error("cannot claim jobs: %s", error)
+        log.error("cannot run jobs: %s", error)
         return 2
     except KeyboardInterrupt:
         return 130

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, Union
 
 from .._wire.request import segment, write
 from ..spec import serialize_spec, times_to_ms
-from .schedules import cancel_waiting_runs, undeclared_schedules
+from .schedules import cancel_waiting_runs, stored_spec, undeclared_schedules
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -65,16 +65,23 @@ def deploy(client: Client, application: str, options: DeployOptions) -> list[Cha
         changes = client.call(write("PUT", f"/v1/applications/{segment(application)}", {**body, **overrides}, _changes))
         return [Change("schedule", name, "remove" if body["prune"] else "obsolete") for name in unowned] + changes
 
-    if reason is not None and (names := [change.name for change in send(dry_run=True) if change.action == "remove"]):
-        raise ValueError(f"cannot prune {', '.join(names)} from {application}: {reason}; fix that, or force the deploy")
+    if not body["prune"]:
+        return send()
 
+    planned = send(dry_run=True)
+    removals = [change for change in planned if change.action == "remove"]
+    if reason is not None and removals:
+        names = ", ".join(change.name for change in removals)
+        raise ValueError(f"cannot prune {names} from {application}: {reason}; fix that, or force the deploy")
+    if body["dry_run"]:
+        return planned
+
+    queues = {change.name: stored_spec(client, change.name)["queue"] for change in removals if change.type == "schedule"}
     changes = send()
-    if body["prune"] and not body["dry_run"]:
-        for name in unowned:
-            client.remove_schedule(name)
-        for change in changes:
-            if (change.type, change.action) == ("schedule", "remove"):
-                cancel_waiting_runs(client, change.name)
+    for name in unowned:
+        client.remove_schedule(name)
+    for name, queue in queues.items():
+        cancel_waiting_runs(client, name, queue)
     return changes
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import logging
 import threading
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._wire.request import segment
@@ -56,28 +56,46 @@ def undeclared_schedules(client: Client) -> list[str]:
 
 
 def _is_from_decorator(client: Client, name: str) -> bool:
-    spec = client.request("GET", f"/v1/schedules/{segment(name)}")["spec"]
-    return bool((spec.get("meta") or {}).get(MARKER) == name)
+    """Another application can have a function of the same name, but has other queues."""
+    spec = stored_spec(client, name)
+    return (spec.get("meta") or {}).get(MARKER) == name and spec["queue"] in client.functions.queues
 
 
-def cancel_waiting_runs(client: Client, function: str) -> None:
+def stored_spec(client: Client, name: str) -> dict[str, Any]:
+    spec: dict[str, Any] = client.request("GET", f"/v1/schedules/{segment(name)}")["spec"]
+    return spec
+
+
+def cancel_waiting_runs(client: Client, function: str, queue: str) -> None:
     """Cancels the runs of a removed schedule, which no worker would start. A workflow that has started goes on."""
-    selection = {"status": ["queued", "delayed"], "filter": f"meta.{MARKER} = {json.dumps(function)} and step_count = 0"}
+    expression = f"meta.{MARKER} = {json.dumps(function)} and step_count = 0"
+    selection = {"queue": queue, "status": ["queued", "delayed"], "filter": expression}
     request: dict[str, Any] = {"do": "cancel", "reason": "a deploy has removed the schedule", "select": selection}
     while after := client.request("POST", "/v1/jobs/bulk", request)["next"]:
         request["after"] = after
 
 
-def sync_in_background(client: Client, schedules: Mapping[str, dict[str, Any]]) -> threading.Thread:
+def sync_in_background(
+    client: Client, schedules: Mapping[str, dict[str, Any]], on_conflict: Callable[[Conflict], object]
+) -> threading.Thread:
     """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
-    arguments = (client, dict(schedules))
-    thread = threading.Thread(target=sync_schedules, args=arguments, name="raftq schedules", daemon=True)
+
+    def sync() -> None:
+        try:
+            sync_schedules(client, dict(schedules))
+        except Conflict as error:
+            on_conflict(error)
+
+    thread = threading.Thread(target=sync, name="raftq schedules", daemon=True)
     thread.start()
     return thread
 
 
 def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
-    """Creates or updates the schedules, retrying after transient errors and until their limits are defined."""
+    """Creates or updates the schedules, retrying after transient errors and until their limits are defined.
+
+    Raises `Conflict` if another application has the name of a schedule.
+    """
     pause = threading.Event()
     postponed: set[str] = set()
     forbidden: dict[str, list[str]] = {}
@@ -95,6 +113,8 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
                 schedules[name] = schedules.pop(name)  # The other schedules go first.
                 pause.wait(PAUSE_S)
                 continue
+        except Conflict as error:
+            raise Conflict(f"cannot create the schedule for {name}: {error}", error.details) from None
         except Error as error:
             log.info("cannot create the schedule for %s, retrying: %s", name, error)
             pause.wait(PAUSE_S)

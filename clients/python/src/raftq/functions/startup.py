@@ -25,4 +25,4 @@ def started(
             worker.on_ready = ready_file.touch
             stack.callback(ready_file.unlink, missing_ok=True)
         stack.enter_context(worker)
-        yield sync_in_background(client, schedules)
+        yield sync_in_background(client, schedules, worker.abort)

@@ -102,6 +102,7 @@ class Node:
                 thread.start()
                 # The test might skip time next.
                 schedules.join(self._timeout)
+                worker.check()
                 yield client
             thread.join(GRACE_S)
 

@@ -281,7 +281,7 @@ class Worker:
         self.check()
 
     def check(self) -> None:
-        """Raises the error with which the cluster rejected a claim, if any."""
+        """Raises the rejection that has stopped the worker, if any."""
         if self._rejection is not None:
             raise self._rejection
 
@@ -339,6 +339,11 @@ class Worker:
     def stop(self) -> None:
         """Stops claiming jobs and releases the jobs that have not started. Loops over this worker then exit."""
         self._stopped_at = min(self._stopped_at, now())
+        self._stop_claiming()
+
+    def abort(self, rejection: ApiError) -> None:
+        """Stops claiming jobs, and makes `check` raise `rejection`. Running tasks can finish without a deadline."""
+        self._rejection = rejection
         self._stop_claiming()
 
     def _stop_claiming(self) -> None:
@@ -456,8 +461,7 @@ class Worker:
                 return self._accept(grants, sent, has_started="start" in request)
         except Error as error:
             if isinstance(error, ApiError) and error.code not in TRANSIENT_CODES:
-                self._rejection = error
-                self._stop_claiming()  # The token may have expired. Running tasks can finish without a deadline.
+                self.abort(error)  # The token may have expired.
             else:
                 log.warning("cannot claim jobs, retrying: %s", error)
                 self._offers.session.pause(PAUSE_S)
