@@ -17,6 +17,6 @@ export function runningJobId(): number | undefined {
 
 /** Like `runningJobId`, for a read. In a run of a schedule, a group's name means that run's batch. */
 export function knownJobId(): number | undefined {
-  const id = scope.getStore()?.jobId ?? Number(process.env.RAFTQ_JOB_ID);
+  const id = scope.getStore()?.jobId?.() ?? Number(process.env.RAFTQ_JOB_ID);
   return Number.isSafeInteger(id) && id > 0 ? id : undefined;
 }

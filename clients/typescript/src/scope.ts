@@ -6,7 +6,8 @@ import type { StepAction } from "./workflow/action.js";
 import type { HandlerScope } from "./workflow/unwinding.js";
 
 interface Scope {
-  jobId: number | undefined;
+  /** Returns `undefined` once the job has ended, because a pool or a timer can keep its scope. */
+  jobId: (() => number | undefined) | undefined;
   /** Undefined in middleware and in the client's code. */
   owner: HandlerScope | StepAction | undefined;
   /** Set while a handler is only being compared with its history. */

@@ -1,6 +1,9 @@
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { test } from "node:test";
 import { defineJob, Raftq } from "raftq";
+import { TestRaftq } from "raftq/testing";
+import { knownJobId } from "../dist/running-job.js";
 import { startCluster } from "./support/cluster.js";
 
 test("a callback waits for a member that a handler submits", async (t) => {
@@ -21,4 +24,20 @@ test("a callback waits for a member that a handler submits", async (t) => {
 
   assert.equal((await callback.info()).status, "blocked");
   await raftq.close();
+});
+
+test("a pool that keeps the scope of a finished job names no job", async () => {
+  const raftq = new TestRaftq();
+  const first = defineJob("first");
+  let inFirstScope;
+  const worker = raftq.worker().handle(first, () => {
+    inFirstScope = AsyncLocalStorage.snapshot();
+    return knownJobId();
+  });
+  const job = await raftq.submit(first, null);
+
+  await raftq.drain(worker);
+
+  assert.equal(await job.result(), job.id);
+  assert.equal(inFirstScope(knownJobId), undefined);
 });

@@ -7,17 +7,32 @@ import logging
 import os
 import sys
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from datetime import datetime
+from typing import NamedTuple, Protocol
 
 JOB_VARIABLE = "RAFTQ_JOB_ID"
 TIME_VARIABLE = "RAFTQ_SCHEDULED_AT"
+#: Names a file with the ID of the job that is running now, for the processes of a pool that outlives a job.
+POOL_VARIABLE = "RAFTQ_POOL_JOB_FILE"
+ID_WIDTH = 20
 
 log = logging.getLogger("raftq")
 
-#: The ID of the job whose handler is running.
-running_job: ContextVar[int | None] = ContextVar("running_job", default=None)
+
+class Attempt(Protocol):
+    is_closed: bool
+
+
+class _HandledJob(NamedTuple):
+    id: int
+    attempt: Attempt
+    process: int
+
+
+#: The job whose handler has created this context. An asyncio task, or a thread in free-threaded Python, can outlive that job.
+_context_job: ContextVar[_HandledJob | None] = ContextVar("context_job", default=None)
 #: Raises an exception if the running workflow must not submit a job or send a signal now.
 submission_check: ContextVar[Callable[[], None] | None] = ContextVar("submission_check", default=None)
 
@@ -28,6 +43,8 @@ class _ProcessJobs:
     def __init__(self) -> None:
         #: The running job, if it has this process to itself.
         self.sole: int | None = None
+        #: The descriptor of the file in `POOL_VARIABLE`.
+        self.pool_file: int | None = None
         #: The running jobs of schedules that share this process.
         self.scheduled: set[int] = set()
         self.has_warned = False
@@ -37,17 +54,18 @@ _process = _ProcessJobs()
 
 
 @contextmanager
-def identify(job_id: int, run_at: datetime | None, *, owns_process: bool) -> Iterator[None]:
+def identify(job_id: int, attempt: Attempt, run_at: datetime | None, *, owns_process: bool) -> Iterator[None]:
     """Makes the job the sender of the submissions from the current context, and from the whole process if it owns that.
 
     `run_at` is the scheduled time of a schedule's job, and None for any other job.
     """
-    running_job.set(job_id)
+    _context_job.set(_HandledJob(job_id, attempt, os.getpid()))
     inherited: dict[str, str | None] = {}
     if owns_process:
         _process.sole = job_id
         inherited = {JOB_VARIABLE: os.environ.get(JOB_VARIABLE)}
         _job_exporter()(job_id)
+        _tell_pools(job_id)
         if run_at is not None:
             inherited |= _export({TIME_VARIABLE: run_at.strftime("%Y-%m-%dT%H:%M:%SZ")})
     elif run_at is not None:
@@ -58,8 +76,41 @@ def identify(job_id: int, run_at: datetime | None, *, owns_process: bool) -> Ite
     finally:
         if owns_process:
             _process.sole = None
+            _tell_pools(0)
         _process.scheduled.discard(job_id)
         _export(inherited)
+
+
+def share_with_pools() -> None:
+    """Lets the `multiprocessing` children of this process see which job it runs, because their environment cannot change."""
+    if sys.platform == "linux":
+        _process.pool_file = _anonymous_file()
+        os.environ[POOL_VARIABLE] = f"/proc/{os.getpid()}/fd/{_process.pool_file}"
+
+
+def _anonymous_file() -> int:
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create("raftq-job")
+    import tempfile  # noqa: PLC0415  The import is slow, and only builds for an old glibc need it.
+
+    with tempfile.TemporaryFile() as file:
+        return os.dup(file.fileno())
+
+
+def _tell_pools(job_id: int) -> None:
+    if _process.pool_file is not None:
+        os.pwrite(_process.pool_file, b"%*d" % (ID_WIDTH, job_id), 0)
+
+
+def _job_of_pool() -> int | None:
+    """Returns the job that uses this process's pool now, 0 between jobs, and `None` outside the pool of a worker."""
+    multiprocessing = sys.modules.get("multiprocessing")
+    parent = multiprocessing and multiprocessing.parent_process()
+    path = os.environ.get(POOL_VARIABLE, "")
+    if parent and path.startswith(f"/proc/{parent.pid}/"):
+        with suppress(OSError, ValueError), open(path, "rb") as file:
+            return int(file.read(ID_WIDTH))
+    return None
 
 
 @functools.cache
@@ -109,8 +160,18 @@ def has_own_process() -> bool:
 
 
 def check_submission() -> None:
-    if (check := submission_check.get()) is not None:
+    job = _context_job.get()
+    if (check := submission_check.get()) is not None and not (job and job.attempt.is_closed):
         check()
+
+
+def _current_job() -> int | None:
+    """Returns 0 or `None` if no handler is running. Only `None` leaves the answer to the environment."""
+    job = _context_job.get()
+    # A forked process never learns that the job in its copy of the context has ended.
+    if (job is None or job.process != os.getpid()) and (pool_job := _job_of_pool()) is not None:
+        return pool_job
+    return job.id if job and not job.attempt.is_closed else _process.sole
 
 
 def parent_header(*, is_submission: bool = True) -> str:
@@ -118,7 +179,7 @@ def parent_header(*, is_submission: bool = True) -> str:
     if is_submission:
         check_submission()
 
-    handled_job = running_job.get() or _process.sole
+    handled_job = _current_job()
     if is_submission and handled_job is None and _process.scheduled and not _process.has_warned:
         _process.has_warned = True
         log.warning(
@@ -127,7 +188,7 @@ def parent_header(*, is_submission: bool = True) -> str:
             "`contextvars.copy_context().run`"
         )
 
-    job_id = str(handled_job or os.environ.get(JOB_VARIABLE, ""))
+    job_id = os.environ.get(JOB_VARIABLE, "") if handled_job is None else str(handled_job or "")
     if is_submission and not job_id and os.environ.get(TIME_VARIABLE):
         raise ValueError(
             f"cannot submit: {TIME_VARIABLE} is set without {JOB_VARIABLE}, so the jobs would belong to no run; pass the ID of "

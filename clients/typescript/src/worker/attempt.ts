@@ -235,7 +235,8 @@ export class Attempt implements ActiveJob {
         this.#abandonHandler = resolve;
         const run = (): Promise<unknown> =>
           runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
-        const result = scope.run({ jobId: this.id, owner: undefined, isCheck: this.#session.isCheck }, run);
+        const jobId = (): number | undefined => (this.#finished ? undefined : this.id);
+        const result = scope.run({ jobId, owner: undefined, isCheck: this.#session.isCheck }, run);
         const passive = this.#run?.passive;
         if (passive) this.#scope.catchRejections(() => undefined);
         if (passive) passive.watch(result);

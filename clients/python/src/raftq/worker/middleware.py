@@ -85,7 +85,7 @@ class Pipeline:
             submission_check.set(None)  # Middleware is meant to run in every replay.
 
         run_at = task.scheduled_at if "schedule" in task.claimed else None
-        with identify(task.id, run_at, owns_process=self.owns_process):
+        with identify(task.id, task.reporting, run_at, owns_process=self.owns_process):
             awaiter = Awaiter(owns_process=self.owns_process)
             try:
                 self._call_inside(iter(self._hooks), handle, task, watch, awaiter)

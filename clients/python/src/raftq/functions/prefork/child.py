@@ -22,6 +22,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from types import ModuleType
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from ..._running_job import share_with_pools
 from ..._slot_loan import default_loan
 from ...worker import log_setup
 from ...worker.error_text import format_traceback
@@ -93,6 +94,7 @@ class ChildRunner(SlotLender):
         """Runs functions until the worker closes the channel or requests a shutdown. Returns true in the latter case."""
         signal.signal(signal.SIGTERM, self._signal)
         on_fork(self._after_fork)
+        share_with_pools()
         default_loan.lend = self._lent
         default_loan.on_change = self._send_awaited
 

@@ -36,12 +36,16 @@ class Orphans:
         self._shared = descendants(os.getpid())
         #: The processes that successful functions started and the application still references.
         self._retained: set[int] = set()
+        #: The fork servers of earlier functions, which exit after their last child.
+        self._retired: set[int] = set()
+        self._retire_fork_server()
 
     def clean_up_after_success(self) -> bool:
         """Terminates the abandoned processes. Returns whether any survived, so that this process must be replaced."""
         if not has_children():
             return False
 
+        self._retire_fork_server()
         if self._unexpected() - subtrees(self._retained):
             self._retained = _referenced_children()
             if self._remain_after(EXIT_WAIT_S):
@@ -57,6 +61,8 @@ class Orphans:
         self._retained = set()
         if not has_children():
             return False
+
+        self._retire_fork_server()
         if not self._remain_after(EXIT_WAIT_S):
             reap(self._shared)
             return False
@@ -65,6 +71,20 @@ class Orphans:
         # The worker kills any survivors.
         self._remain_after(TERM_WAIT_S)
         return True
+
+    def _retire_fork_server(self) -> None:
+        """Makes the next function start its own server, whose children then get that function's environment.
+
+        The server's own `_stop` would wait for the processes of a pool that later jobs reuse.
+        """
+        if self._retired:
+            self._retired &= descendants(os.getpid())
+
+        server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
+        if server is not None and (pid := vars(server).get("_forkserver_pid")):
+            self._retired.add(pid)
+            os.close(vars(server)["_forkserver_alive_fd"])
+            vars(server).update(_forkserver_pid=None, _forkserver_alive_fd=None, _forkserver_address=None)
 
     def _terminate(self) -> None:
         for process in self._orphans():
@@ -84,7 +104,7 @@ class Orphans:
         return self._unexpected() - subtrees(self._retained)
 
     def _unexpected(self) -> set[int]:
-        return descendants(os.getpid()) - self._shared - _multiprocessing_helpers()
+        return descendants(os.getpid()) - self._shared - self._retired - _resource_trackers()
 
 
 def become_subreaper() -> None:
@@ -121,13 +141,11 @@ def _has_same_items(holder: object, children: list[object]) -> bool:
     return type(holder) is tuple and list(map(id, holder)) == list(map(id, children))
 
 
-def _multiprocessing_helpers() -> set[int]:
+def _resource_trackers() -> set[int]:
     """Returns the helper processes that `multiprocessing` and its forks start once and reuse until this process exits."""
     trackers = [
         vars(module).get("_resource_tracker")
         for name, module in sys.modules.copy().items()
         if name.endswith(".resource_tracker") and module is not None
     ]
-    server = getattr(sys.modules.get("multiprocessing.forkserver"), "_forkserver", None)
-    pids = [getattr(server, "_forkserver_pid", None), *(getattr(tracker, "_pid", None) for tracker in trackers)]
-    return {pid for pid in pids if pid}
+    return {pid for tracker in trackers if (pid := getattr(tracker, "_pid", None))}
