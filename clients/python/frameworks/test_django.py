@@ -270,21 +270,36 @@ def test_commit_in_an_outage_waits_once_and_reports_every_task(tasks: Any, caplo
     assert len(caplog.messages) == 5
 
 
-def test_commit_with_failing_hook_and_callback_submits_the_other_tasks(tasks: Any, caplog: Any) -> None:
+def test_commit_with_failing_callback_submits_the_other_tasks(tasks: Any) -> None:
     read = tasks.read.using(run_after=timezone.now() + timedelta(days=1))
     results = []
 
     @transaction.atomic
     def check_out() -> None:
         transaction.on_commit(read.enqueue(1).refresh)
-        results.extend(read.enqueue(number) for number in (1, 0, 2))
+        results.extend(read.enqueue(number) for number in (1, 2))
         transaction.on_commit([].pop)
 
-    hooks = [lambda spec: 1 / spec["args"]["args"][0]]
-    with mock.patch.object(vars(get_client())["_hooks"], "_hooks", hooks), pytest.raises(IndexError):
+    with pytest.raises(IndexError):
         check_out()
-    assert [exists(result) for result in results] == [True, False, True]
-    assert "division by zero" in caplog.text
+    assert all(map(exists, results))
+
+
+def test_call_in_a_transaction_is_fixed_before_the_commit(tasks: Any) -> None:
+    client = get_client()
+    invoice = client.task("invoice", queue="idle")(lambda lines: None)
+    current = {"tenant": "default"}
+    hooks = [lambda spec: spec.update(groups=["fixed"], meta={"context": current})]
+
+    with mock.patch.object(vars(client)["_hooks"], "_hooks", hooks), transaction.atomic():
+        for name in ("acme", "globex"):
+            current["tenant"] = name
+            tasks.read.using(run_after=timezone.now() + timedelta(days=1)).enqueue(1)
+            delay_on_commit(invoice.using(delay_ms=86_400_000), [])
+        current["tenant"] = "default"
+
+    tenants = [job.refresh().fields["meta"]["context"]["tenant"] for job in client.jobs(group="fixed")]
+    assert tenants == ["acme", "acme", "globex", "globex"]
 
 
 def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> None:

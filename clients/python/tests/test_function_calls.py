@@ -8,6 +8,7 @@ import functools
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from conftest import until
@@ -163,6 +164,20 @@ def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client, n
         jobs = [job.refresh() for job in client.jobs()]
     assert len(jobs) == 6
     assert jobs[-1].fields["unique"] == "own"
+
+
+def test_patch_of_delay_covers_calls_with_options() -> None:
+    client = raftq.Client("127.0.0.1:1")
+    send = client.task("send")(lambda to: None)
+
+    with client.testing(run=False) as jobs:
+        with patch.object(send, "delay") as stub:
+            send.using(priority=1).using(queue="urgent").delay("ann")
+        with patch.object(send, "delay", wraps=send.delay):
+            send.using(queue="urgent").delay("bob")
+
+    stub.assert_called_once_with("ann")
+    assert [job.fields["queue"] for job in jobs] == ["urgent"]
 
 
 def test_chain_passes_each_result_to_next_function(client: raftq.Client, node: Node) -> None:

@@ -6,7 +6,7 @@ import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from typing import Any, TypeVar, cast
 
-from .spec import Spec
+from .spec import Spec, serialize_spec
 
 H = TypeVar("H", bound=Callable[[Spec], object])
 
@@ -38,7 +38,11 @@ class SubmitHooks:
             hook(cast("Spec", copied))
         return copied
 
-    def apply_keyed(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
+    def finish(self, spec: Mapping[str, Any], idempotency_key: str | None) -> dict[str, Any]:
+        """Returns the wire format of a single submission."""
+        return serialize_spec(self.apply(spec) if idempotency_key is None else self._apply_keyed(spec))
+
+    def _apply_keyed(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
         """Like `apply`, but omits the trace context that hooks add, because every try of a key must have the same bytes."""
         if not self._hooks:
             return spec

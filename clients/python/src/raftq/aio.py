@@ -41,7 +41,7 @@ from .events import PAUSE_S, SILENCE_MAX_S, Event, EventParser, StreamFailover
 from .group import AsyncGroup as Group
 from .group import JobArray, array_specs
 from .job import JobFields, JobWaiter
-from .spec import LimitSettings, Priority, Spec, SubmitOptions, Timing, serialize_spec
+from .spec import LimitSettings, Priority, Spec, SubmitOptions, Timing
 
 if TYPE_CHECKING:
     from typing_extensions import Self, Unpack
@@ -118,7 +118,7 @@ class Client(PicklableClient):
 
     async def submit(self, *, idempotency_key: str | None = None, **spec: Unpack[SubmitOptions]) -> Job:
         """Submits a job. Concurrent calls share requests automatically; see `raftq.Client.submit`."""
-        encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
+        encodable = self._hooks.finish(spec, idempotency_key)
         if idempotency_key is None and is_mergeable(encodable):
             submitted = await self._loop_state().batchers.current().submit(encodable, self.timeout)
         else:

@@ -33,7 +33,7 @@ from .functions.chain import build_chain
 from .functions.deploy import Change, DeployOptions, deploy
 from .group import Group, JobArray, array_specs
 from .job import JobWaiter
-from .spec import FunctionOptions, LimitSettings, Spec, SubmitOptions, Timing, serialize_spec
+from .spec import FunctionOptions, LimitSettings, Spec, SubmitOptions, Timing
 from .worker import Worker, WorkerOptions
 from .worker.gpus import Gpus
 from .worker.lifespan import L
@@ -110,7 +110,9 @@ class Client(BaseClient, PicklableClient):
 
         Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
         """
-        encodable = serialize_spec(self._hooks.apply(spec) if idempotency_key is None else self._hooks.apply_keyed(spec))
+        return self._submit_finished(self._hooks.finish(spec, idempotency_key), idempotency_key)
+
+    def _submit_finished(self, encodable: Mapping[str, Any], idempotency_key: str | None) -> Job:
         flush_deferred_jobs.get()()  # Another thread might send this job.
         self._reset_after_fork()
         batcher = self._batchers.current()

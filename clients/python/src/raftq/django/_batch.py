@@ -3,26 +3,40 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, NamedTuple, cast
+from typing import Any, NamedTuple
 
+from .. import _endpoints as endpoints
 from .._batching.queue import BYTES_MAX, JOB_ERRORS, JOBS_MAX, is_mergeable
 from .._wire.request import to_json
 from ..client import Client
 from ..errors import ApiError, NoLeader, OutcomeUnknown, Timeout, Unreachable
-from ..spec import Spec, serialize_spec
+from ..spec import collect_specs
+from ._limits import check_spec
 
 #: After one of these errors, each further request would block the commit for another timeout.
 DEADLINE_ERRORS = (Unreachable, NoLeader, Timeout, OutcomeUnknown)
 
 
 class CommittedJob(NamedTuple):
-    """A job whose transactions have committed."""
+    """A job that is submitted once its transactions have committed."""
 
     client: Client
+    #: The wire format, to which the hooks have been applied.
     spec: Mapping[str, Any]
-    #: Submits the job in a request of its own.
-    submit_alone: Callable[[], object]
-    on_submitted: Callable[[], object] = lambda: None
+    idempotency_key: str | None
+    on_submitted: Callable[[], object]
+
+    @staticmethod
+    def of(client: Client, spec: Mapping[str, Any], on_submitted: Callable[[], object] = lambda: None) -> CommittedJob:
+        """Fixes the job in the caller's context, and raises while the transaction can still roll back."""
+        fields = dict(spec)
+        key = fields.pop("idempotency_key", None)
+        (finished,) = collect_specs([client._hooks.finish(fields, key)])  # noqa: SLF001
+        check_spec(finished)
+        return CommittedJob(client, finished, key, on_submitted)
+
+    def submit_alone(self) -> None:
+        self.client._submit_finished(self.spec, self.idempotency_key)  # noqa: SLF001
 
 
 class BatchSubmitter:
@@ -41,19 +55,11 @@ class BatchSubmitter:
 
     def _submit_together(self, batch: list[CommittedJob]) -> list[CommittedJob]:
         """Returns the jobs that were certainly not submitted, and might succeed alone."""
-        is_encoded = False
-
-        def specs() -> Iterator[Spec]:
-            nonlocal is_encoded
-            yield from (cast("Spec", job.spec) for job in batch)
-            is_encoded = True
-
         try:
-            results = self._client.submit_each(specs())
+            results = self._client.call(endpoints.submit_each(job.spec for job in batch))
+        except JOB_ERRORS:  # One job can make the cluster reject the whole request.
+            return batch
         except Exception as error:  # noqa: BLE001  The commit raises the error.
-            # One job can make a submit hook raise, or make the cluster reject the whole request.
-            if not is_encoded or isinstance(error, JOB_ERRORS):
-                return batch
             self._has_timed_out = isinstance(error, DEADLINE_ERRORS)
             self._errors.extend([error] * len(batch))
             return []
@@ -91,11 +97,11 @@ def _split(jobs: list[CommittedJob]) -> Iterator[list[CommittedJob]]:
     batch_bytes = 0
     policies: dict[str, str | None] = {}
     for job in jobs:
-        spec = serialize_spec(job.spec)
+        spec = dict(job.spec)
         size = len(to_json(spec))
         policy = spec.pop("on_conflict", None)
         key = str(spec.get("unique"))
-        is_alone = "idempotency_key" in spec or not is_mergeable(spec)
+        is_alone = job.idempotency_key is not None or not is_mergeable(spec)
         # The cluster plans a request as a whole, so a job would not see what another policy has done with its key.
         changes_policy = policies.get(key, policy) != policy
 

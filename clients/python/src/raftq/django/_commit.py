@@ -5,7 +5,6 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable
 from contextvars import ContextVar
-from copy import deepcopy
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -13,9 +12,8 @@ from django.db import connections
 
 from .._base_client import flush_deferred_jobs
 from ..client import Client
-from ..functions import Function
+from ..functions import Function, patches
 from ._batch import BatchSubmitter, CommittedJob
-from ._limits import check_spec
 from ._testing import is_testing
 
 if TYPE_CHECKING:
@@ -58,10 +56,10 @@ class _Commit:
 def delay_on_commit(function: Function[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
     """Submits a call after the current transaction commits, or immediately outside a transaction.
 
-    The arguments are checked and copied now, so an invalid call still rolls back the transaction.
+    The arguments are encoded and the hooks run now, so an invalid call still rolls back the transaction.
     """
-    check_spec(function.spec(*args, **kwargs))
-    after_commit(partial(_submit_call, function, deepcopy(args), deepcopy(kwargs)))
+    job = CommittedJob.of(function.client, function._delay_spec(args, kwargs, is_read=True))  # noqa: SLF001
+    after_commit(partial(function.delay, *args, **kwargs) if patches.is_patched(function) else partial(submit, job))
 
 
 def submit(job: CommittedJob) -> None:
@@ -101,11 +99,6 @@ def _will_commit(connection: Any) -> bool:
     if not connection.in_atomic_block:
         return False
     return not (is_testing() and any(getattr(block, "_from_testcase", False) for block in connection.atomic_blocks))
-
-
-def _submit_call(function: Function[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
-    spec = function.spec(*args, **kwargs)
-    submit(CommittedJob(function.client, spec, partial(function.delay, *args, **kwargs)))
 
 
 def _run_deferring_error(action: Callable[[], object]) -> None:

@@ -11,7 +11,6 @@ from typing import Any
 
 from .._wire.request import to_json
 from ..errors import Invalid, TooLarge
-from ..spec import serialize_spec
 
 JOB_BYTES_MAX = 1 << 20
 JOB_TOTAL_BYTES_MAX = 2 << 20
@@ -25,7 +24,7 @@ def is_valid_queue(name: object) -> bool:
 
 def check_spec(spec: Mapping[str, Any]) -> None:
     """Raises `TypeError` or `ValueError` if the spec can't be encoded, and otherwise the error that the cluster would return."""
-    fields = serialize_spec(spec)
+    fields = dict(spec)
     size = len(to_json(fields.pop("args", None)))
     to_json(fields)  # Raises if another field can't be encoded.
     if size > JOB_BYTES_MAX:

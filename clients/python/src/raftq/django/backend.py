@@ -6,7 +6,6 @@ import time
 import uuid
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from functools import partial
 from typing import Any
 
 from ..client import Job
@@ -20,7 +19,7 @@ from ._batch import CommittedJob
 from ._commit import after_commit
 from ._discovery import defined_tasks, import_project
 from ._execution import register_tasks
-from ._limits import QUEUE_RULE, check_spec, is_valid_queue
+from ._limits import QUEUE_RULE, is_valid_queue
 from ._results import new_result, to_datetime, update, update_from_job
 from ._settings import parse_options
 from ._task import RaftqTask, with_options
@@ -66,24 +65,24 @@ class RaftqBackend(BaseTaskBackend):
             "django": {"id": _result_id(task, options.get("unique")), "run_after": run_after},
         }
 
-        spec = _spec(task, call, options)
-        check_spec(spec)
         result = new_result(task, call)
-        policy = _implied_policy(options)
+        # The job carries this time, so that every copy of the result has the same value.
+        call["django"]["enqueued_at"] = time.time_ns() // 1_000_000
+        spec = _spec(task, call, options)
+        if policy := _implied_policy(options):
+            spec["on_conflict"] = policy
+
+        def on_submitted() -> None:
+            update(result, enqueued_at=to_datetime(call["django"]["enqueued_at"]))
+            signals.task_enqueued.send(type(self), task_result=result)
+
+        job = CommittedJob.of(client, spec, on_submitted)
 
         def submit() -> None:
             if client.inline_mode is not None:
                 # Inline mode runs jobs in this process, where no worker has registered the task.
                 register_tasks(client, self, [defined_tasks[task.module_path]])
-
-            # The job carries this time, so that every copy of the result has the same value.
-            call["django"]["enqueued_at"] = time.time_ns() // 1_000_000
-            full_spec = spec if policy is None else {**spec, "on_conflict": policy}
-            _commit.submit(CommittedJob(client, full_spec, partial(client.submit, **full_spec), on_submitted))
-
-        def on_submitted() -> None:
-            update(result, enqueued_at=to_datetime(call["django"]["enqueued_at"]))
-            signals.task_enqueued.send(type(self), task_result=result)
+            _commit.submit(job)
 
         if self._options.enqueue_on_commit:
             after_commit(submit)

@@ -33,7 +33,7 @@ from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
 from ..worker.workflow.child_job import ChildJob
 from . import options as function_options
-from . import plain_kind
+from . import patches, plain_kind
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
 from .pending import Pending as Pending
@@ -123,10 +123,16 @@ class Function(Generic[P, T]):
         Arguments are rebuilt from their annotations, and one that would not arrive equal also raises `TypeError`. Without an
         annotation, a tuple arrives as a list. To repeat a call safely, submit it with `using(idempotency_key=...)`.
         """
-        spec = self._call_spec(args, kwargs, is_read=bool(self.client._hooks))  # noqa: SLF001
+        if self._origin is not None and patches.is_patched(self):
+            return patches.call_patch(self, args, kwargs)
+        spec = patches.called_variant(self)._delay_spec(args, kwargs, is_read=bool(self.client._hooks))  # noqa: SLF001
+        return Pending(self.client.submit(**cast("Any", spec)))
+
+    def _delay_spec(self, args: tuple[Any, ...], kwargs: dict[str, Any], *, is_read: bool) -> Spec:
+        spec = self._call_spec(args, kwargs, is_read=is_read)
         if function_options.states_default_policy(self.options, spec):
             spec["on_conflict"] = "retry_failed"
-        return Pending(self.client.submit(**cast("Any", spec)))
+        return spec
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         """Calls `delay` without blocking the event loop."""
