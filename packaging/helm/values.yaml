@@ -7,7 +7,7 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# The number of nodes: 3 or 5. `founders` is the number of initial members, and must never change.
+# The number of nodes: 3 or 5. `founders` is the number of initial members. Never raise it, and lower it only with `replicas`.
 replicas: 3
 founders: 3
 # Whether new nodes initialize a cluster automatically. Set this to false to restore a backup.
@@ -28,6 +28,7 @@ featureLevelMax: null
 # To skip the check only once, use `helm upgrade --no-hooks`.
 skipUpgradeCheck: false
 
+# To change the size later, see docs/operations/kubernetes.md, "Grow the disks".
 storage:
   size: 10Gi
   className: null      # the default one
@@ -41,22 +42,33 @@ resources:
   requests: { cpu: 500m, memory: 1Gi }
   limits: { memory: 2Gi }
 
-# The pods that run jobs. The image must contain raftq and the programs that your jobs use.
+# The default pool of workers: docs/operations/kubernetes-workers.md
 worker:
-  replicas: 1
+  # 0 removes the pool. null starts one pod, and leaves the count to `kubectl scale` or an autoscaler.
+  replicas: null
+  # Scales the pool with KEDA, from and to zero: { maxReplicas: 10, idleSeconds: 300, kinds: [] }
+  autoscaling: null
   image: ""            # that of the nodes
+  command: []          # runs instead of `raftq worker`
   queues: [default]
+  # The pool's token is valid for its queues only. Its user defaults to `worker` or `pool-NAME`: { user: shop, roles: [work] }
+  token: {}
   # Concurrent jobs per pod. If a job exhausts the pod's memory, the kernel can kill all jobs in the pod.
   slots: 1
-  args: []             # further flags of `raftq worker`
+  args: []             # further flags of `raftq worker`, or the arguments of `command`
   scratch: 10Gi        # the size of /tmp, and the disk space that the worker offers to jobs
-  # The time that a worker has to stop. It must exceed the longest --grace of its jobs.
+  # The time that a worker has to stop. Commands have 15 seconds less to finish.
   terminationGracePeriodSeconds: 60
   resources:
     requests: { cpu: "1", memory: 1Gi }
     limits: { memory: 1Gi }
   nodeSelector: {}
   tolerations: []
+  # Merged into the pool's pod template, whose container is named `worker`.
+  podTemplate: {}
+
+# More pools, by name. Each takes the settings of `worker`, with the defaults shown there, and requires `queues`.
+pools: {}
 
 backup:
   enabled: true
@@ -68,6 +80,14 @@ backup:
   # The limits default to the limits of the nodes, because verifying a backup loads all unfinished jobs.
   resources:
     requests: { cpu: 50m, memory: 128Mi }
+  # Merged into the backup's pod template, whose container is named `backup`.
+  podTemplate: {}
+
+# A PodMonitor and the alert rules, for the Prometheus Operator.
+monitoring:
+  enabled: false
+  # The labels by which your Prometheus selects them: { release: prometheus }
+  labels: {}
 
 # The jobs that create certificates and tokens, renew the certificates, and check the nodes before an upgrade.
 setup:
@@ -82,6 +102,6 @@ networkPolicy: true
 # The user of all containers. null leaves the choice to the platform, as OpenShift requires.
 user: 10001
 
-# These apply to all pods except the workers, which use worker.nodeSelector and worker.tolerations.
+# These apply to all pods except the workers, whose pools have their own.
 nodeSelector: {}
 tolerations: []

@@ -65,14 +65,15 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 {{ .Values.clusterDomain | default "cluster.local" | trimSuffix "." }}
 {{- end }}
 
-{{/* Takes the values of the nodes or of the workers. The default repeats values.yaml for `helm upgrade --reuse-values`. */}}
+{{/* Takes the values of the nodes or of a pool. The default repeats values.yaml for `helm upgrade --reuse-values`. */}}
 {{- define "raftq.gracePeriod" -}}
 {{ .terminationGracePeriodSeconds | default 60 | int }}
 {{- end }}
 
+{{/* Every majority of five includes one of the first three nodes. Naming the others would restart all workers when they come or go. */}}
 {{- define "raftq.servers" -}}
 {{- $servers := list }}
-{{- range $pod := until (int .Values.replicas) }}
+{{- range $pod := until (min 3 .Values.replicas | int) }}
 {{- $servers = append $servers (printf "%s:7401" (include "raftq.host" (dict "root" $ "pod" $pod))) }}
 {{- end }}
 {{- $servers | join "," }}

@@ -12,7 +12,7 @@ metadata:
 spec:
   accessModes: [ReadWriteOnce]
   {{- with .Values.backup.className }}
-  storageClassName: {{ . }}
+  storageClassName: {{ . | quote }}
   {{- end }}
   resources: { requests: { storage: {{ .Values.backup.size }} } }
 ---
@@ -39,37 +39,42 @@ spec:
 {{- end }}
 
 {{- define "raftq.backup" -}}
-{{- $name := include "raftq.name" . }}
 backoffLimit: 6
 ttlSecondsAfterFinished: 86400
 template:
-  metadata:
-    labels: {{- include "raftq.selector" (dict "root" . "part" "backup") | nindent 6 }}
-  spec:
-    {{- include "raftq.pod" (dict "root" . "placement" .Values) | nindent 4 }}
-    automountServiceAccountToken: false
-    restartPolicy: OnFailure
-    containers:
-      - name: backup
-        image: {{ include "raftq.image" . }}
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
-        args: [cluster, backup, --into, /backup/{{ $name }}]
-        env:
-          {{- include "raftq.client" . | nindent 10 }}
-          {{- with .Values.backup.then }}
-          - { name: RAFTQ_BACKUP_THEN, value: {{ . | quote }} }
-          {{- end }}
-        {{- include "raftq.container" . | nindent 8 }}
-        resources: {{ include "raftq.backupResources" . }}
-        volumeMounts:
-          - { name: access, mountPath: /access }
-          - { name: backup, mountPath: /backup }
-          - { name: tmp, mountPath: /tmp }
-    volumes:
-      - name: access
-        secret: { secretName: {{ $name }}-admin, defaultMode: 0440 }
-      - name: backup
-        persistentVolumeClaim: { claimName: {{ $name }}-backup }
-      - name: tmp
-        emptyDir: {}
+  {{- include "raftq.podTemplate" (dict "root" . "part" "backup" "base" (include "raftq.backupPod" .) "patch" .Values.backup.podTemplate) | nindent 2 }}
+{{- end }}
+
+{{- define "raftq.backupPod" -}}
+{{- $name := include "raftq.name" . -}}
+metadata:
+  labels: {{- include "raftq.selector" (dict "root" . "part" "backup") | nindent 4 }}
+spec:
+  {{- include "raftq.pod" (dict "root" . "placement" .Values) | nindent 2 }}
+  automountServiceAccountToken: false
+  restartPolicy: OnFailure
+  containers:
+    - name: backup
+      image: {{ include "raftq.image" . }}
+      imagePullPolicy: {{ .Values.image.pullPolicy }}
+      command: [raftq]
+      args: [cluster, backup, --into, /backup/{{ $name }}]
+      env:
+        {{- include "raftq.client" . | nindent 8 }}
+        {{- with .Values.backup.then }}
+        - { name: RAFTQ_BACKUP_THEN, value: {{ . | quote }} }
+        {{- end }}
+      {{- include "raftq.container" . | nindent 6 }}
+      resources: {{ include "raftq.backupResources" . }}
+      volumeMounts:
+        - { name: access, mountPath: /access }
+        - { name: backup, mountPath: /backup }
+        - { name: tmp, mountPath: /tmp }
+  volumes:
+    - name: access
+      secret: { secretName: {{ $name }}-admin, defaultMode: 0440 }
+    - name: backup
+      persistentVolumeClaim: { claimName: {{ $name }}-backup }
+    - name: tmp
+      emptyDir: {}
 {{- end }}

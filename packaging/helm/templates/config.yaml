@@ -1,5 +1,5 @@
 {{- if lt (int .Values.replicas) (int .Values.founders) }}
-{{- fail "replicas: there must be at least as many nodes as founders, or the cluster can't form" }}
+{{- fail "replicas: there must be at least as many nodes as founders, or the cluster can't form; to shrink a running cluster, lower both" }}
 {{- end }}
 {{- if and (not (kindIs "invalid" .Values.featureLevelMax)) (lt (int .Values.featureLevelMax) 16) }}
 {{- fail "featureLevelMax: nodes serve only level 16 and above; remove the pin or raise it to 16" }}
@@ -10,6 +10,8 @@ metadata:
   name: {{ include "raftq.name" . }}
   labels: {{- include "raftq.labels" (dict "root" . "part" "node") | nindent 4 }}
 data:
+  # For member-check.yaml.
+  replicas: {{ .Values.replicas | quote }}
   {{- range $pod := until 5 }}
   {{- $host := include "raftq.host" (dict "root" $ "pod" $pod) }}
   {{- $id := int (include "raftq.id" (dict "root" $ "pod" $pod)) }}

@@ -1,5 +1,16 @@
 {{- $name := include "raftq.name" . }}
 {{- $node := dict "root" . "part" "node" }}
+{{- /* Kubernetes would reject a changed claim template too, but only after Helm has upgraded the other objects. */}}
+{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
+{{- $claim := (first .spec.volumeClaimTemplates).spec }}
+{{- $size := $claim.resources.requests.storage }}
+{{- if ne (include "raftq.megabytes" $size) (include "raftq.megabytes" $.Values.storage.size) }}
+{{- fail (printf "cannot change storage.size from %s: a StatefulSet's claims are immutable; see 'Grow the disks' in docs/operations/kubernetes.md" $size) }}
+{{- end }}
+{{- if ne ($claim.storageClassName | default "") ($.Values.storage.className | default "") }}
+{{- fail (printf "cannot change storage.className from %q: a StatefulSet's claims are immutable; keep the installed value" ($claim.storageClassName | default "")) }}
+{{- end }}
+{{- end }}
 # Gives each node a name of its own, also while it is not ready: the nodes find each other by it.
 apiVersion: v1
 kind: Service
@@ -76,7 +87,7 @@ spec:
       spec:
         accessModes: [ReadWriteOnce]
         {{- with .Values.storage.className }}
-        storageClassName: {{ . }}
+        storageClassName: {{ . | quote }}
         {{- end }}
         resources: { requests: { storage: {{ .Values.storage.size }} } }
 

@@ -1,7 +1,7 @@
 {{- $name := include "raftq.name" . }}
 {{- $setup := dict "root" . "part" "setup" }}
-# Certificates and tokens are made in the cluster, and kept in three secrets: for the nodes, for administrators, and for
-# workers. A job does it at once, and a weekly one makes the certificates anew. The nodes notice by themselves.
+# Certificates and tokens are created in the cluster, and kept in secrets: one each for the nodes, for administrators, for each pool
+# and for monitoring. A job runs for each revision, and a weekly one renews the certificates, which the nodes then reload.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -17,7 +17,10 @@ rules:
   - { apiGroups: [""], resources: [secrets], verbs: [create] }
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ $name }}-nodes, {{ $name }}-admin, {{ $name }}-worker]
+    resourceNames:
+      {{- range include "raftq.secrets" . | fromJsonArray }}
+      - {{ $name }}-{{ . }}
+      {{- end }}
     verbs: [get, patch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -36,11 +39,11 @@ metadata:
 data:
   {{- (.Files.Glob "setup/*").AsConfig | nindent 2 }}
 ---
-# A job can't be changed, so another one gets another name.
+# A job cannot be changed, so its name depends on its pod. The revision makes every upgrade recreate missing secrets.
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: {{ $name }}-setup-{{ include "raftq.setup" . | sha256sum | trunc 8 }}
+  name: {{ $name }}-setup-{{ print (include "raftq.setup" .) .Release.Revision | sha256sum | trunc 8 }}
   labels: {{- include "raftq.labels" $setup | nindent 4 }}
 spec:
   backoffLimit: 20
@@ -61,6 +64,22 @@ spec:
       backoffLimit: 5
       template: {{- include "raftq.setup" . | nindent 8 }}
 
+{{/* The permissions of all tokens except the administrator's, as JSON, by the part that ends the name of their secret. */}}
+{{- define "raftq.tokens" -}}
+{{- $tokens := dict }}
+{{- $isMonitored := (.Values.monitoring | default dict).enabled }}
+{{- range $part, $pool := include "raftq.pools" . | fromJson }}
+{{- $_ := set $tokens $part (merge (dict "queues" $pool.queues) ($pool.token | default dict) (dict "user" $part "roles" (list "work"))) }}
+{{- $isMonitored = or $isMonitored $pool.autoscaling }}
+{{- end }}
+{{- if $isMonitored }}{{ $_ := set $tokens "monitor" (dict "user" "monitor" "roles" (list "read") "queues" (list "*")) }}{{ end }}
+{{- toJson $tokens }}
+{{- end }}
+
+{{- define "raftq.secrets" -}}
+{{ include "raftq.tokens" . | fromJson | keys | sortAlpha | concat (list "nodes" "admin") | toJson }}
+{{- end }}
+
 {{- define "raftq.setup" -}}
 {{- $name := include "raftq.name" . }}
 metadata:
@@ -80,7 +99,7 @@ spec:
       configMap: { name: {{ $name }}-setup }
     - name: work
       emptyDir: { medium: Memory }
-    {{- range list "nodes" "admin" "worker" }}
+    {{- range include "raftq.secrets" . | fromJsonArray }}
     - name: {{ . }}
       secret: { secretName: {{ $name }}-{{ . }}, optional: true, defaultMode: 0440 }
     {{- end }}
@@ -96,15 +115,20 @@ spec:
     - { name: NAME, value: {{ include "raftq.name" $root }} }
     - { name: IDS, value: {{ include "raftq.ids" $root | quote }} }
     - { name: NAMES, value: {{ include "raftq.hostNames" $root | quote }} }
+    - name: TOKENS
+      value: |
+        {{- range $part, $token := include "raftq.tokens" $root | fromJson }}
+        {{ $part }} {{ $token.user }} {{ join "," $token.roles }} {{ join "," $token.queues }}
+        {{- end }}
     - { name: RAFTQ_SERVER, value: {{ include "raftq.servers" $root | quote }} }
   {{- include "raftq.container" $root | nindent 2 }}
   resources: {{ include "raftq.setupResources" $root }}
   volumeMounts:
     - { name: scripts, mountPath: /scripts }
     - { name: work, mountPath: /work }
-    - { name: nodes, mountPath: /old/nodes }
-    - { name: admin, mountPath: /old/admin }
-    - { name: worker, mountPath: /old/worker }
+    {{- range include "raftq.secrets" $root | fromJsonArray }}
+    - { name: {{ . }}, mountPath: /old/{{ . }} }
+    {{- end }}
 {{- end }}
 
 {{- define "raftq.apply" -}}

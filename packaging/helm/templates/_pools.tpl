@@ -1,0 +1,103 @@
+{{/*
+The worker pools as JSON, by the part that ends the names of their objects: `worker`, and `pool-NAME` for each entry of `pools`.
+A pool with `replicas: 0` has no objects.
+*/}}
+{{- define "raftq.pools" -}}
+{{- $defaults := dict "slots" 1 "scratch" "10Gi" "resources" (dict "requests" (dict "cpu" "1" "memory" "1Gi") "limits" (dict "memory" "1Gi")) }}
+{{- $all := dict "worker" .Values.worker }}
+{{- range $name, $pool := .Values.pools }}
+  {{- if $pool }}
+    {{- $_ := set $all (printf "pool-%s" $name) (merge (deepCopy $pool) (omit $defaults (ternary "resources" "" (hasKey $pool "resources")) | deepCopy)) }}
+  {{- end }}
+{{- end }}
+{{- $pools := dict }}
+{{- range $part, $pool := $all }}
+  {{- if and $pool (or $pool.autoscaling (ne (toString $pool.replicas) "0")) }}
+    {{- $_ := set $pools $part $pool }}
+  {{- end }}
+{{- end }}
+{{- toJson $pools }}
+{{- end }}
+
+{{/* The pod template of a pool: dict "root" . "part" "worker" "pool" $pool */}}
+{{- define "raftq.poolPod" -}}
+{{- $pod := include "raftq.podTemplate" (dict "root" .root "part" .part "base" (include "raftq.poolBase" .) "patch" .pool.podTemplate) | fromYaml }}
+{{- $worker := first $pod.spec.containers }}
+{{- $runsCommands := include "raftq.runsCommands" $worker }}
+
+{{- /* The rest of the time is for interrupting the remaining jobs and reporting them. */}}
+{{- $margin := add (ternary 15 40 (not (empty $runsCommands))) (dig "lifecycle" "preStop" "sleep" "seconds" 0 $worker) }}
+{{- $grace := max 0 (sub $pod.spec.terminationGracePeriodSeconds $margin) }}
+
+{{- if $runsCommands }}
+  {{- $args := list (printf "--queue=%s" (join "," .pool.queues)) (printf "--slots=%d" (int .pool.slots)) "--scratch-dir=/tmp/raftq" (printf "--grace=%ds" $grace) }}
+  {{- $given := join " " $worker.args }}
+  {{- if .pool.autoscaling }}
+    {{- $capacity := include "raftq.capacity" (dict "part" .part "pool" .pool "worker" $worker) | fromJson }}
+    {{- $args = concat $args (list (printf "--cores=%s" $capacity.cores) (printf "--ram=%s" $capacity.ram_mb) (printf "--disk=%s" $capacity.disk_mb)) }}
+  {{- else if and .pool.scratch (not (regexMatch "(^| )--disk" $given)) }}
+    {{- /* The volume reports the host's free space, but the pod is evicted if it exceeds the size limit. */}}
+    {{- $args = append $args (printf "--disk=%s" (include "raftq.megabytes" .pool.scratch)) }}
+  {{- end }}
+  {{- $_ := set $worker "args" (concat $args $worker.args) }}
+{{- else }}
+  {{- $settings := list }}
+  {{- range $name, $value := dict "POOL_QUEUES" (join "," .pool.queues) "POOL_SLOTS" (int .pool.slots) "POOL_GRACE_SECONDS" $grace }}
+    {{- $settings = append $settings (dict "name" $name "value" (toString $value)) }}
+  {{- end }}
+  {{- $_ := set $worker "env" (concat $settings $worker.env) }}
+{{- end }}
+{{- toYaml $pod }}
+{{- end }}
+
+{{/* Prints something if this container runs `raftq worker` instead of a program that uses a client library. */}}
+{{- define "raftq.runsCommands" -}}
+{{- if eq (join " " .command) "raftq worker" }}yes{{ end }}
+{{- end }}
+
+{{/*
+What `raftq worker` offers in an autoscaled pool, as JSON: dict "part" "worker" "pool" $pool "worker" CONTAINER
+The worker and KEDA must agree on which jobs fit, so both get these figures instead of looking at the machine.
+*/}}
+{{- define "raftq.capacity" -}}
+{{- $amounts := merge dict (dig "resources" "limits" dict .worker) (dig "resources" "requests" dict .worker) }}
+{{- if not (and $amounts.cpu $amounts.memory .pool.scratch) }}
+  {{- fail (printf "cannot autoscale %s: KEDA must know which jobs fit a pod; set cpu and memory in resources, and scratch" .part) }}
+{{- end }}
+{{- with regexFind "--(cores|ram|disk|kinds|queue)\\b" (join " " .pool.args) }}
+  {{- fail (printf "cannot autoscale %s: KEDA would not know of %s; remove it from args, and set resources, scratch or queues instead" $.part .) }}
+{{- end }}
+{{- $cpu := toString $amounts.cpu }}
+{{- $cores := divf (trimSuffix "m" $cpu) (ternary 1000 1 (hasSuffix "m" $cpu)) }}
+{{- dict "cores" (toString $cores) "ram_mb" (include "raftq.megabytes" (toString $amounts.memory)) "disk_mb" (include "raftq.megabytes" .pool.scratch) | toJson }}
+{{- end }}
+
+{{- define "raftq.poolBase" -}}
+metadata:
+  labels: {{- include "raftq.labels" . | nindent 4 }}
+spec:
+  {{- include "raftq.pod" (dict "root" .root "placement" .pool) | nindent 2 }}
+  automountServiceAccountToken: false
+  # So there is a process that reaps what commands leave behind.
+  shareProcessNamespace: true
+  terminationGracePeriodSeconds: {{ include "raftq.gracePeriod" .pool }}
+  containers:
+    - name: worker
+      image: {{ .pool.image | default (include "raftq.image" .root) }}
+      imagePullPolicy: {{ .root.Values.image.pullPolicy }}
+      command: {{ .pool.command | default (list "raftq" "worker") | toJson }}
+      args: {{ .pool.args | default list | toJson }}
+      env:
+        {{- include "raftq.client" .root | nindent 8 }}
+        - { name: HOME, value: /tmp }
+      {{- include "raftq.container" .root | nindent 6 }}
+      resources: {{ toJson .pool.resources }}
+      volumeMounts:
+        - { name: access, mountPath: /access }
+        - { name: tmp, mountPath: /tmp }
+  volumes:
+    - name: access
+      secret: { secretName: {{ include "raftq.name" .root }}-{{ .part }}, defaultMode: 0440 }
+    - name: tmp
+      emptyDir: {{ if .pool.scratch }}{ sizeLimit: {{ .pool.scratch | quote }} }{{ else }}{}{{ end }}
+{{- end }}
