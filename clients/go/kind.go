@@ -27,8 +27,10 @@ func NewKind[A, R any](name string, defaults ...Option) Kind[A, R] {
 // Name returns the name under which raftq stores jobs of this kind.
 func (k Kind[A, R]) Name() string { return k.name }
 
-// Spec describes a job without submitting it, for a [Batch] or a [Schedule].
-func (k Kind[A, R]) Spec(args A, options ...Option) Spec {
+// Spec describes a job without submitting it, for a [Batch] or a [Schedule]. It copies args, so the caller can reuse them.
+func (k Kind[A, R]) Spec(args A, options ...Option) Spec { return k.spec(snapshot(args), options) }
+
+func (k Kind[A, R]) spec(args any, options []Option) Spec {
 	spec := Spec{Kind: k.name, Args: args}
 	for _, option := range slices.Concat(k.defaults, options) {
 		option(&spec)
@@ -38,7 +40,7 @@ func (k Kind[A, R]) Spec(args A, options ...Option) Spec {
 
 // Submit creates a job, and returns after a majority of the nodes has stored the job. See [Client.Submit].
 func (k Kind[A, R]) Submit(ctx context.Context, client *Client, args A, options ...Option) (*Job[R], error) {
-	result, err := client.Submit(ctx, k.Spec(args, options...))
+	result, err := client.Submit(ctx, k.spec(args, options))
 	if err != nil {
 		return nil, err
 	}
@@ -56,8 +58,7 @@ func (k Kind[A, R]) Job(client *Client, id int64) *Job[R] {
 // An error or a panic fails the attempt, and raftq retries the job if it has retries left. See also [Permanent] and
 // [Snooze]. The context ends with the cause [ErrJobCanceled], [ErrLeaseLost] or [ErrWorkerStopped].
 func (k Kind[A, R]) Handle(worker *Worker, handler func(ctx context.Context, task *Task[A]) (R, error)) {
-	var zero A
-	queue := cmp.Or(k.Spec(zero).Queue, defaultQueue)
+	queue := cmp.Or(k.spec(nil, nil).Queue, defaultQueue)
 	worker.register(k.name, queue, func(ctx context.Context, raw *RawTask) (any, error) {
 		task := &Task[A]{RawTask: raw}
 		if err := decodeJSON(raw.RawArgs, &task.Args); err != nil {

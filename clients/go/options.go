@@ -133,12 +133,12 @@ func Label(label string) Option { return func(s *Spec) { s.Label = label } }
 
 // Meta attaches application data, which the handler finds in [RawTask.Meta].
 func Meta(key string, value any) Option {
-	return func(s *Spec) { s.Meta = withEntry(s.Meta, key, value) }
+	return func(s *Spec) { s.Meta = withEntry(s.Meta, key, snapshot(value)) }
 }
 
 // Field sets a field of the HTTP API's job spec that has no dedicated option, such as "comment" or "needs".
 func Field(name string, value any) Option {
-	return func(s *Spec) { s.Fields = withEntry(s.Fields, name, value) }
+	return func(s *Spec) { s.Fields = withEntry(s.Fields, name, snapshot(value)) }
 }
 
 // IdempotencyKey replaces the generated key, so that the application can repeat a submission after [ErrOutcomeUnknown] or
