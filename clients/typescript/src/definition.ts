@@ -3,6 +3,7 @@
 import { brand } from "./brand.js";
 import { captureRequest, type SharedObject } from "./capture.js";
 import type { Job } from "./job.js";
+import type { Instant } from "./times.js";
 import { checkOptionNames, invalid } from "./validate.js";
 
 export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
@@ -72,7 +73,7 @@ export interface JobOptions {
    */
   onFailure?: "bury" | "error" | undefined;
   delayMs?: number | undefined;
-  runAt?: Date | undefined;
+  runAt?: Instant | undefined;
   /** While an unfinished job has this key, a submission returns that job instead of creating a job. */
   unique?: string | undefined;
   /** With `start`, the unique key becomes free as soon as the job starts. */

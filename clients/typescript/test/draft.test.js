@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { defineJob } from "raftq";
 import { createDraft, encodeDraft } from "../dist/submit/draft.js";
+import { encodeSleep } from "../dist/workflow/encode.js";
 
 test("encode_backoff_with_a_base_above_its_cap_is_rejected", () => {
   const draft = createDraft(defineJob("remind", { backoff: { baseMs: 2_000, capMs: 1_000 } }).with(null));
@@ -13,6 +14,16 @@ test("encode_backoff_with_a_base_above_its_cap_is_rejected", () => {
 test("encode_negative_delay_makes_the_job_due_at_once", () => {
   const draft = createDraft(defineJob("remind").with(null, { delayMs: -5 }));
   assert.equal(JSON.parse(encodeDraft(draft)).delay_ms, 0);
+});
+
+test("encode_temporal_values_gives_milliseconds", () => {
+  const instant = Temporal.Instant.fromEpochMilliseconds(7);
+  const startOf = (runAt) => JSON.parse(encodeDraft(createDraft(defineJob("remind").with(null, { runAt })))).run_at_ms;
+
+  assert.deepEqual([instant, instant.toZonedDateTimeISO("Europe/Berlin")].map(startOf), [7, 7]);
+  assert.throws(() => startOf(Temporal.PlainDate.from("2026-01-02")), { code: "invalid" });
+  assert.equal(encodeSleep("nap", Temporal.Duration.from({ days: 1, seconds: 1 })).sleepMs, 86_401_000);
+  assert.throws(() => encodeSleep("nap", Temporal.Duration.from({ months: 1 })), { code: "invalid" });
 });
 
 test("with_reused_payload_and_options_keeps_the_values_of_each_call", () => {

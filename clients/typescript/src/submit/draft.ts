@@ -1,6 +1,5 @@
 /** Turns job requests into drafts that middleware can change, and drafts into job specs. */
 
-import { types } from "node:util";
 import { checkUnchanged } from "../capture.js";
 import {
   type Dependency,
@@ -13,6 +12,7 @@ import {
 } from "../definition.js";
 import { Job } from "../job.js";
 import { encodeJson, isRecord } from "../json.js";
+import { instantToMs } from "../times.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
 
 /** A job on its way to the cluster, with the definition's defaults applied. */
@@ -68,7 +68,7 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     backoff: draft.backoff === undefined ? undefined : encodeBackoff(draft.backoff),
     on_failure: draft.onFailure,
     delay_ms: typeof draft.delayMs === "number" ? Math.max(0, Math.ceil(draft.delayMs)) : draft.delayMs,
-    run_at_ms: draft.runAt === undefined ? undefined : encodeDate(draft.runAt),
+    run_at_ms: draft.runAt === undefined ? undefined : instantToMs("runAt", draft.runAt),
     expire_ms: typeof draft.expireMs === "number" ? Math.ceil(draft.expireMs) : draft.expireMs,
     unique: draft.unique,
     unique_until: draft.uniqueUntil,
@@ -115,11 +115,6 @@ function encodeBackoff(backoff: NonNullable<JobOptions["backoff"]>): object {
 
 function encodeSeconds(option: string, ms: number | undefined): number | undefined {
   return ms === undefined ? undefined : checkRange(option, ms, 0, Number.MAX_SAFE_INTEGER) / 1_000;
-}
-
-function encodeDate(date: Date): number {
-  if (types.isDate(date) && !Number.isNaN(date.getTime())) return date.getTime();
-  throw invalid("runAt", "expected a valid Date");
 }
 
 function encodeDependency(

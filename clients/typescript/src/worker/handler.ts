@@ -2,6 +2,7 @@
 
 import type { JobRequest } from "../definition.js";
 import type { JobOutcome } from "../results.js";
+import type { Duration } from "../times.js";
 
 type ResultOf<Request> = Request extends JobRequest<infer Result> ? Result : never;
 
@@ -93,7 +94,7 @@ export interface ActiveJob<Payload = unknown> {
     options?: UndoOptions<NoInfer<Result>>,
   ) => Promise<Result>;
   /** Suspends this job until `ms` after the step was first reached. */
-  readonly sleep: (name: string, ms: number) => Promise<void>;
+  readonly sleep: (name: string, ms: Duration) => Promise<void>;
   /** Suspends this job until it receives a signal, and returns the signal's value. */
   readonly waitFor: <Value = unknown>(name: string, options?: WaitForOptions) => Promise<Value>;
   /** Selects new code. False for a workflow that has already passed this point, and the same in every replay. */

@@ -3,6 +3,7 @@
 import type { JobRequest } from "../definition.js";
 import { hasCode } from "../errors.js";
 import { outsideHandler } from "../scope.js";
+import type { Duration } from "../times.js";
 import { invalid } from "../validate.js";
 import type { StepOptions, UndoOptions, WaitForOptions } from "../worker/handler.js";
 import { StepAction } from "./action.js";
@@ -83,7 +84,7 @@ export class StepCalls {
     return outsideHandler(() => children.map(([result]) => result));
   }
 
-  sleep(name: string, ms: number, options: object): Promise<unknown> {
+  sleep(name: string, ms: Duration, options: object): Promise<unknown> {
     return this.run.call({ name, type: "sleep", childCount: 0, options, begin: () => encodeSleep(name, ms) });
   }
 

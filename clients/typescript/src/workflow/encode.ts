@@ -4,6 +4,7 @@ import { createHash } from "node:crypto";
 import { JobDefinition, type JobRequest } from "../definition.js";
 import { isError, RaftqError } from "../errors.js";
 import { checkStorable, copyJson, encodeJson, isRecord } from "../json.js";
+import { type Duration, durationToMs } from "../times.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
 import type { StepOptions, WaitForOptions } from "../worker/handler.js";
 import { checkDelay, failureFieldsOf, reasonOf } from "../worker/outcomes.js";
@@ -132,8 +133,8 @@ export function encodeChildren({ name, digest }: StepIdentity, specs: string[], 
   return { name, json, childCount: specs.length, hasOutcome: false, hasUndo };
 }
 
-export function encodeSleep(name: string, ms: number): EncodedStep {
-  const sleepMs = checkDelay(ms, "ms");
+export function encodeSleep(name: string, ms: Duration): EncodedStep {
+  const sleepMs = checkDelay(durationToMs("ms", ms), "ms");
   const json = JSON.stringify({ name, type: "sleep", ms: sleepMs });
   return { name, json, childCount: 0, hasOutcome: false, sleepMs };
 }
