@@ -88,11 +88,11 @@ def test_invalid_json_raises_in_the_caller() -> None:
     def function(value: Any) -> None: ...
 
     with client.testing() as jobs:
-        for value in (DAY, float("nan"), {1, 2}):
+        for value in (1j, float("nan"), {1: 2}):
             with pytest.raises((TypeError, ValueError)):
                 function.delay(value)
         with suppress(TypeError):
-            client.submit_all([function.spec(DAY)])
+            client.submit_all([function.spec(1j)])
     assert not jobs
 
 
@@ -212,17 +212,15 @@ def test_chain_with_unencodable_result_fails(node: Node) -> None:
 
     @client.task
     def day() -> Any:
-        return DAY
+        return 1j
 
     @client.task
     def text(value: Any) -> str:
         return f"got {value}"
 
     with node.worker(client):
-        with pytest.raises(raftq.JobFailed, match="cannot pass this result to the next function"):
+        with pytest.raises(raftq.JobFailed, match="cannot store the result"):
             client.chain(day.spec(), text).get(60)
-        with pytest.raises(raftq.ResultDiscarded):
-            day.delay().get(60)
         assert client.job(1).fields["ops"][1]["attempts"] == 0
 
 

@@ -131,7 +131,7 @@ def resume():
 
 @client.task(queue=QUEUE)
 def odd(how):
-    return datetime.datetime.now() if how == "date" else "x" * 3_000_000
+    return 1j if how == "complex" else "x" * 3_000_000
 
 @client.task(queue=QUEUE)
 def orphans():
@@ -448,12 +448,10 @@ def test_checkpoint_ignores_later_mutation(module: Module) -> None:
 
 def test_unencodable_result_causes_no_retry(module: Module) -> None:
     module.worker()
-    done = module.odd.delay("date")
-    with pytest.raises(raftq.ResultDiscarded, match="datetime is not JSON serializable"):
+    done = module.odd.delay("complex")
+    with pytest.raises(raftq.JobFailed, match="cannot store the result"):
         done.get(60)
-    assert done.status == "success"
     assert done.job.fields["attempts"] == 1
-    assert any("was discarded" in line["text"] for line in done.job.log())
 
 
 def test_oversized_result_fails_job(module: Module) -> None:

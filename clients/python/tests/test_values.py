@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import enum
 import functools
+import inspect
 import math
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, datetime, time, timedelta, timezone
@@ -62,6 +63,10 @@ class RushOrder(Order):
 @dataclass
 class Box(Generic[T]):
     item: T
+
+
+class SizeBox(Box[Size]):
+    pass
 
 
 @dataclass
@@ -183,6 +188,7 @@ def echo_of(client: raftq.Client, annotation: Any, seen: list[Any], **options: A
         (Color, Color.RED),
         ("Order", ORDER),
         (Box[date], Box(date(2026, 1, 2))),
+        (SizeBox, SizeBox(Size.LARGE)),
         (Span, Span(date(2026, 1, 2), 3)),
         (Event, {"at": NOON}),
         (Invoice, INVOICE),
@@ -218,7 +224,11 @@ def test_value_makes_round_trip(client: raftq.Client, annotation: Any, value: An
 @pytest.mark.parametrize(
     ("annotation", "value", "message"),
     [
-        (Any, ID, "declare its type"),
+        (Any, [ID, 1j], "declare its type"),
+        (Box[Any], Box({"$raftq": "tagged", "value": 1}), "taken for a tagged value"),
+        (defaultdict[str, int], defaultdict(int), "from the annotation defaultdict"),
+        (Box, Box(Size.LARGE), "from the annotation T"),
+        ("Fraction", (1,), "cannot evaluate the annotation 'Fraction'"),
         (Order, Order(ID, [Line(1.5)]), r"lines\[0\].price: expected Decimal, not float"),  # type: ignore[arg-type]
         (Order, RushOrder(ID, []), "expected Order, not RushOrder"),
         (date, NOON, "expected date, not datetime"),
@@ -247,10 +257,42 @@ def test_value_that_would_change_is_rejected(client: raftq.Client, annotation: A
 
     produce.__annotations__ = {"return": annotation}
     pending = client.task("produce", retries=1)(produce).delay()
-    assert pending.job.wait().status == "success"
-    assert pending.job.fields["ops"][0]["attempts"] == 1
-    with pytest.raises(raftq.ResultDiscarded, match=message):
+    with pytest.raises(raftq.JobFailed, match=message):
         pending.get()
+    assert pending.job.fields["ops"][0]["attempts"] == 1
+
+
+@pytest.mark.parametrize(
+    ("annotation", "value"),
+    [
+        (inspect.Parameter.empty, ID),
+        (Any, [b"\xff", {"due": date(2026, 1, 2)}, NOON.astimezone(BERLIN)]),
+        (dict[str, Any], {"id": ID, "price": Decimal("1.10"), "name": "tea"}),
+        (Box[Any], Box(ID)),
+    ],
+)
+def test_value_without_annotation_makes_round_trip(client: raftq.Client, annotation: Any, value: Any) -> None:
+    received: list[Any] = []
+    pending = echo_of(client, annotation, received).delay(value)
+
+    assert repr([*received, pending.get()]) == repr([value] * 2)
+    assert pending.job.fields["args"]["typed"] is True, "a worker of 0.16.0 must fail this call"
+
+
+def test_plain_kind_has_no_tags(client: raftq.Client) -> None:
+    echo = echo_of(client, Any, [], kind="echo")
+    payload = {"$raftq": "tagged", "value": 1}
+
+    assert echo.delay(payload).get() == payload
+    with pytest.raises(TypeError, match="declare its type"):
+        echo.delay(ID)
+
+
+def test_placeholder_that_an_earlier_release_stored_raises(client: raftq.Client) -> None:
+    with client.testing(handlers={"old": lambda _: {"$raftq": "discarded", "value": "no JSON"}}):
+        job = client.submit(kind="old").wait()
+        with pytest.raises(raftq.ResultDiscarded, match="no JSON"):
+            _ = job.result
 
 
 @pytest.mark.parametrize(
@@ -261,7 +303,6 @@ def test_value_that_would_change_is_rejected(client: raftq.Client, annotation: A
         (Any, (1,), [1]),
         (Sequence[int], (1,), [1]),
         (Sequence[int], range(2), [0, 1]),
-        ("Fraction", (1,), [1]),
         (str, Size.LARGE, "large"),
         (dict[str, int], Counter("a"), {"a": 1}),
         (dict[str, float], {"a": None, "b": 1.5}, {"a": None, "b": 1.5}),
@@ -392,7 +433,7 @@ def test_client_with_encode_delivers_declared_type(annotation: Any, value: Any, 
     [
         (list[IPv4Address], [IPv4Address(1)], "declare and send a JSON type"),
         (int, Decimal(1), "expected int, not Decimal"),
-        (Any, {"ids": {1}}, "would replace this set with its `repr`"),
+        (Any, {"pet": Cat("Tom")}, "Cat is not a JSON type"),
     ],
 )
 def test_client_with_encode_rejects_unexpected_text(annotation: Any, value: Any, message: str) -> None:

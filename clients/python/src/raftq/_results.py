@@ -8,6 +8,7 @@ from typing import Any
 from .errors import STATES, JobFailed, NotFinal, NotFound, ResultDiscarded
 
 MARK = "$raftq"
+TAGGED = "tagged"
 
 
 class JobResult:
@@ -62,20 +63,27 @@ def typed(data: Any) -> dict[str, Any]:
     return {MARK: "typed", "value": data}
 
 
-def discarded(cause: str) -> dict[str, Any]:
-    """A placeholder for a result that could not be encoded."""
-    return {MARK: "discarded", "value": cause}
-
-
 def is_marked(stored: Any) -> bool:
     return isinstance(stored, dict) and len(stored) == 2 and "value" in stored and MARK in stored
 
 
+def is_tagged(data: Any) -> bool:
+    """Returns whether a JSON form names its own types, and therefore needs no annotation."""
+    return is_marked(data) and data[MARK] == TAGGED
+
+
 def unwrap(job_id: int, stored: Any) -> tuple[Any, bool]:
-    """Returns a result's JSON form, and whether the result is typed. Raises `ResultDiscarded` if there is no such form."""
+    """Returns a result, and whether it must still be rebuilt from an annotation.
+
+    Raises `ResultDiscarded` for the placeholder that workers before 0.17.0 stored if they could not encode a result.
+    """
     if is_marked(stored):
         if stored.get(MARK) == "discarded":
             raise ResultDiscarded(f"cannot read the result of job {job_id}: the worker could not encode it: {stored['value']}")
+        if stored.get(MARK) == "typed" and is_tagged(stored["value"]):
+            from ._codec import tagged  # noqa: PLC0415  Its imports would slow the startup of every program.
+
+            return tagged.decode(stored["value"]), False
         if stored.get(MARK) == "typed":
             return stored["value"], True
     return stored, False

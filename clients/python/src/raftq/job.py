@@ -150,7 +150,7 @@ class JobFields:
     def result(self) -> Any:
         """The result of the last op, or `None` if `status` shows that there is none yet.
 
-        Raises `ResultDiscarded` if the worker could not encode the result.
+        Raises `ResultDiscarded` if a worker before 0.17.0 could not encode the result.
         """
         if self._has_only_outcome:
             op = {"kind": self._fields["kind"], "status": "success", "result": self._fields["outcome"]["result"]}

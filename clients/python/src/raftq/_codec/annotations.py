@@ -16,13 +16,14 @@ from pathlib import PurePath
 from typing import Any, NamedTuple
 
 from .._introspection import own_annotations
-from .base import SCALARS, Converter, Float, Unresolved, Unsupported, Untyped, enumeration, file_path, literal
+from .base import SCALARS, Converter, Float, enumeration, file_path, literal
 from .containers import Deferred, Dictionary, FixedTuple, Items, Nullable
 from .models import Model
 from .parts import is_model
 from .records import Dataclass, Field, Record
 from .times import DateTime, Time
 from .unions import OneOf
+from .untyped import Unresolved, Unsupported, Untyped
 
 UNIONS = (typing.Union, getattr(types, "UnionType", typing.Union))
 #: These qualifiers are matched by name, because `typing_extensions` has its own versions.
@@ -51,11 +52,15 @@ class Scope(NamedTuple):
     #: The converters that replace the type variables of a generic class or alias.
     variables: Mapping[Any, Converter] = {}
 
+    @property
+    def untyped(self) -> Untyped:
+        return Untyped(is_plain_kind=self.is_plain_kind)
+
 
 def converter_for(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Converter:
     """Evaluates one annotation in `namespace`. A name that exists only for type checkers doesn't affect other annotations."""
     if annotation is inspect.Parameter.empty:
-        return Untyped()
+        return scope.untyped
     try:
         evaluated = _evaluate(annotation, namespace)
     except Exception as error:  # noqa: BLE001  An annotation can be any expression.
@@ -80,7 +85,7 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
     if isinstance(origin, (str, typing.ForwardRef)):  # A recursive alias refers to itself.
         return Deferred(lambda: converter_for(origin, namespace, scope))
     if isinstance(origin, typing.TypeVar):
-        return scope.variables.get(origin, Untyped())
+        return scope.variables.get(origin) or Unsupported(origin)
     if arguments and _name_of(origin) in QUALIFIERS and origin.__module__.startswith("typing"):
         return select(arguments[0])
 
@@ -98,13 +103,13 @@ def _select(annotation: Any, namespace: dict[str, Any], scope: Scope) -> Convert
         return Deferred(lambda: converter_for(origin.__value__, _namespace_of(origin), bound))
 
     if not isinstance(origin, type) or origin in (Any, object):
-        return Untyped()
+        return scope.untyped if origin in (Any, object) else Unsupported(origin)
     if origin is tuple and arguments and arguments[-1] is not ...:
         return FixedTuple([select(argument) for argument in arguments], tuple)
     if origin in COLLECTIONS:
-        return Items(select(arguments[0]) if arguments else Untyped(), origin, COLLECTIONS[origin])
+        return Items(select(arguments[0]) if arguments else scope.untyped, origin, COLLECTIONS[origin])
     if origin in MAPPINGS:
-        key, item = [*map(select, arguments), Untyped(), Untyped()][:2]
+        key, item = [*map(select, arguments), scope.untyped, scope.untyped][:2]
         return Dictionary(key, item, MAPPINGS[origin])
     variables = dict(zip(getattr(origin, "__parameters__", ()), map(select, arguments)))
     return _for_class(origin, scope._replace(variables=variables))
@@ -134,7 +139,7 @@ def _for_class(kind: Any, scope: Scope) -> Converter:  # noqa: C901, PLR0911
         return Deferred(
             lambda: FixedTuple([_member(tuple_class, name, scope) for name in tuple_class._fields], tuple_class._make)
         )
-    return Unsupported()
+    return Unsupported(kind)
 
 
 def _dataclass_fields(kind: Any, scope: Scope) -> dict[str, Field]:
@@ -165,8 +170,22 @@ def _member(kind: type, name: str, scope: Scope) -> Converter:
             nested = {key: value for key, value in vars(owner).items() if isinstance(value, type)}
             parameters = {parameter.__name__: parameter for parameter in getattr(owner, "__type_params__", ())}
             namespace = {**_namespace_of(owner), owner.__name__: owner, **nested, **parameters}
-            return converter_for(annotations[name], namespace, scope)
-    return Untyped()
+            return converter_for(annotations[name], namespace, _scope_of_base(kind, owner, scope))
+    return scope.untyped
+
+
+def _scope_of_base(kind: type, owner: type, scope: Scope) -> Scope:
+    """Binds the type variables of `owner` as the bases of `kind` do, as in `class ModeBox(Box[Mode])`."""
+    if kind is owner:
+        return scope
+
+    for base in vars(kind).get("__orig_bases__", kind.__bases__):
+        origin: Any = typing.get_origin(base) or base
+        if owner in getattr(origin, "__mro__", ()):
+            arguments = [converter_for(argument, _namespace_of(kind), scope) for argument in typing.get_args(base)]
+            variables = dict(zip(getattr(origin, "__parameters__", ()), arguments))
+            return _scope_of_base(origin, owner, scope._replace(variables=variables))
+    return scope
 
 
 def _namespace_of(definition: Any) -> dict[str, Any]:
@@ -178,7 +197,7 @@ def _name_of(form: Any) -> object:
 
 
 def _is_untyped(converter: Converter) -> bool:
-    return isinstance(converter, Untyped)
+    return isinstance(converter, (Untyped, Unsupported))
 
 
 def _generality(member: Any) -> int:

@@ -45,14 +45,18 @@ class Mismatch(TypeError):
 class Encoding:
     """What the converters learn about one argument or result while they encode it, so that nothing walks it again."""
 
-    def __init__(self, default: Callable[[Any], Any] | None = None) -> None:
+    def __init__(self, default: Callable[[Any], Any] | None = None, *, allows_tags: bool = False) -> None:
         #: The client's `encode`, for the parts that have no annotation.
         self.default = default
+        #: Whether those parts can name their own types.
+        self.allows_tags = allows_tags
         #: Whether the JSON form is not the value itself, so that the receiver must rebuild it.
         self.needs_annotation = False
         self.may_have_unset_fields = False
-        #: Whether the annotation of some part is a class that no converter builds.
-        self.has_unsupported_class = False
+        #: Whether no converter understands the annotation of some part.
+        self.has_unsupported_annotation = False
+        #: The `id` of each dictionary that is annotated as a `TypedDict`.
+        self.typed_dicts: set[int] = set()
 
 
 class Converter(ABC):
@@ -95,47 +99,6 @@ def at(step: str, convert: Callable[..., Any], *args: Any) -> Any:
         return convert(*args)
     except Mismatch as error:
         raise error.inside(step) from None
-
-
-class Untyped(Converter):
-    """Passes JSON through, for a part without an annotation."""
-
-    unchanged_types = LEAVES
-
-    def encode(self, value: Any, encoding: Encoding) -> Any:
-        try:
-            return json_copy(value, encoding.default)
-        except TypeError as error:
-            raise Mismatch(f"{error}; declare its type in an annotation") from None
-
-    def decode(self, data: Any) -> Any:
-        return data
-
-
-class Unsupported(Untyped):
-    """A class that can't be rebuilt. The client's `encode` doesn't apply, because the receiver expects an instance."""
-
-    unchanged_types = frozenset()
-
-    def encode(self, value: Any, encoding: Encoding) -> Any:
-        encoding.has_unsupported_class = True
-        try:
-            return json_copy(value)
-        except TypeError as error:
-            raise Mismatch(f"{error}; use a dataclass or a pydantic model, or declare and send a JSON type such as str") from None
-
-
-class Unresolved(Converter):
-    """Rejects all values, because the annotation can't be evaluated."""
-
-    def __init__(self, annotation: object, cause: Exception) -> None:
-        self._problem = f"cannot evaluate the annotation {annotation!r}: {cause}; define or import its types at module level"
-
-    def encode(self, value: Any, encoding: Encoding) -> Any:
-        raise Mismatch(self._problem)
-
-    def decode(self, data: Any) -> Any:
-        raise Mismatch(self._problem)
 
 
 class Scalar(Converter):

@@ -17,7 +17,7 @@ class Field(NamedTuple):
 
 
 class Record(Converter):
-    """A `TypedDict`. Decoding ignores unknown fields, so that a newer submitter can add fields.
+    """A `TypedDict`. Decoding ignores unknown fields, and `given_fields` decides whether the value can do without them.
 
     `fields` is called on first use, because a class can refer to itself.
     """
@@ -37,6 +37,7 @@ class Record(Converter):
             self._check_required(value)
             for name in value.keys() - self.fields.keys():
                 raise Mismatch(f"{self._kind.__name__} has no field {name!r}")
+        encoding.typed_dicts.add(id(value))
         return self._encode_fields(dict(value), encoding)
 
     def decode(self, data: Any) -> Any:

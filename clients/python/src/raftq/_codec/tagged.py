@@ -1,7 +1,6 @@
 """Stores values of the standard library's types and job handles without an annotation, by naming each value's type.
 
-Only the result of a step uses this form, because its function is often a lambda or `uuid.uuid4`, which nobody can annotate. The
-names select from a fixed table, so stored data never imports anything.
+The names select from a fixed table, so stored data never imports anything. Only the result of a step can contain handles.
 """
 
 from __future__ import annotations
@@ -13,7 +12,7 @@ import uuid
 from collections.abc import Callable
 from typing import Any
 
-from .._results import MARK, is_marked
+from .._results import MARK, TAGGED, is_marked
 from .base import SCALARS, Converter, Encoding, file_path
 from .parts import difference
 from .plain import json_copy
@@ -28,11 +27,10 @@ CONVERTERS: dict[str, Converter] = {
 }
 NAMES: dict[type, str] = {**{kind: kind.__name__ for kind in TYPES}, type(pathlib.Path()): "Path"}
 SETS = {"set": set, "frozenset": frozenset}
-TAGGED = "tagged"
 HANDLES = ("Pending", "Job", "aio.Job")
 
 
-def encode(value: Any, encode_handle: Callable[[Any], Any]) -> Any:
+def encode(value: Any, encode_handle: Callable[[Any], Any] = lambda _: None) -> Any:
     """Returns the marked JSON form. Raises `TypeError` unless `decode` builds an equal value from it.
 
     `encode_handle` returns the marked form of a job's handle, and `None` for any other value.
@@ -53,7 +51,7 @@ def encode(value: Any, encode_handle: Callable[[Any], Any]) -> Any:
     return stored
 
 
-def decode(data: Any, decode_handle: Callable[[str, Any], Any]) -> Any:
+def decode(data: Any, decode_handle: Callable[[str, Any], Any] = lambda _name, _data: None) -> Any:
     if isinstance(data, list):
         return [decode(item, decode_handle) for item in data]
     if not isinstance(data, dict):
@@ -73,7 +71,8 @@ def decode(data: Any, decode_handle: Callable[[str, Any], Any]) -> Any:
 def _tag(value: Any) -> Any:
     kind = type(value)
     if kind in SETS.values():
-        return {MARK: kind.__name__, "value": list(value)}
+        # The order of a set differs between processes, but unique and idempotency keys require the same bytes.
+        return {MARK: kind.__name__, "value": sorted(value, key=repr)}
     if kind not in NAMES:
-        raise TypeError(f"{kind.__name__} needs an annotation")
+        raise TypeError(f"{kind.__name__} is not a JSON type")
     return {MARK: NAMES[kind], "value": CONVERTERS[NAMES[kind]].encode(value, Encoding())}

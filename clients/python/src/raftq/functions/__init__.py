@@ -30,17 +30,17 @@ from ..worker.coroutine_watch import CoroutineWatch
 from ..worker.failures import F, FailureHooks
 from ..worker.lifespan import Lifespan
 from ..worker.middleware import A, Pipeline
-from ..worker.task import NEVER_RUNS, Fail, Task, discard_result, is_generator_function
+from ..worker.task import NEVER_RUNS, Fail, Task, is_generator_function, unstorable_result
 from ..worker.workflow.child_job import ChildJob
 from . import options as function_options
-from . import patches, plain_kind
+from . import other_workers, patches, plain_kind
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
 from .pending import Pending as Pending
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
 from .schedules import FIELDS, is_undeclared_run, postpone, schedule
-from .values import RESULT, FunctionValues, StepValues
+from .values import RESULT, FunctionValues, OutdatedCode, StepValues
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -57,12 +57,6 @@ T = TypeVar("T")
 
 # A claim can list 1,000 kinds, including the generic kind.
 FUNCTIONS_MAX = 999
-# The delays and attempt limits for releasing a job with an unknown function. A job that `delay` submitted refers to a real
-# function whose worker may start late, so that job gets the longer limits.
-ELSEWHERE_S = 0.5
-ELSEWHERE_MAX = 10
-LATE_S = 15.0
-LATE_MAX = 250
 # Each concurrent `adelay` occupies a thread, so the event loop's small default pool would limit the size of a batch.
 SUBMIT_THREADS_MAX = 256
 
@@ -111,6 +105,8 @@ class Function(Generic[P, T]):
         if self.options.keys() & set(FIELDS):
             self._check((), {})  # A schedule passes no arguments.
         self._origin = origin
+        #: The number of positional arguments and the keywords of the last call that fit. Binding every call would be slow.
+        self._accepted_shape: tuple[int, tuple[str, ...]] = (0, ())
         functools.update_wrapper(self, body)
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> T:
@@ -235,9 +231,21 @@ class Function(Generic[P, T]):
         try:
             if task.kind == self.options.get("kind"):
                 return plain_kind.arguments(self._values, self._signature, task), {}
-            return self._values.decode_call(call, task)
+            args, kwargs = self._values.decode_call(call, task)
+            self._check_parameters(len(args), tuple(kwargs))
+        except OutdatedCode as error:
+            raise other_workers.wait_for_other_code(task, f"this version of {self.name} cannot take the call: {error}") from None
         except (TypeError, ResultDiscarded) as error:
             raise Fail("invalid_args", f"{self.name}: {error}", retryable=False) from error
+        return args, kwargs
+
+    def _check_parameters(self, count: int, keywords: tuple[str, ...]) -> None:
+        if self._signature is not None and (count, keywords) != self._accepted_shape:
+            try:
+                self._signature.bind_partial(*range(count), **dict.fromkeys(keywords))
+            except TypeError as error:
+                raise OutdatedCode(str(error)) from None
+            self._accepted_shape = (count, keywords)
 
     def _result(self, data: Any, *, is_typed: bool, kind: str | None) -> Any:
         """Rebuilds the result of an op from its JSON form."""
@@ -505,7 +513,7 @@ class FunctionRegistry:
         call = args if isinstance(args, dict) and plain_name is None else {}
         name = plain_name or str(call.get("function"))
         if (function := self._known.get(name)) is None:
-            return self._defer_unknown(task, name)
+            return other_workers.defer_unknown(task, name, self.workers, self._known)
 
         # A workflow that has started can resume at any time.
         job = task.job
@@ -521,23 +529,10 @@ class FunctionRegistry:
         context_token = _running.set(task)
         try:
             self.pipeline.run(functools.partial(_invoke, function, call), task, watch)
-            task.json_result = _stored_result(function, call, task)
+            task.json_result = _stored_result(function, task)
             return task.json_result
         finally:
             _running.reset(context_token)
-
-    def _defer_unknown(self, task: Task, name: str) -> None:
-        """Releases or fails a job whose function is not registered here.
-
-        Any worker can claim a job of the generic kind, including a worker of another application. The job is released first,
-        because the right worker may be about to start.
-        """
-        if task.attempt < ELSEWHERE_MAX or self.workers.may_serve(name):
-            return task.release(ELSEWHERE_S)
-        if task.attempt < LATE_MAX and task.job.get("name") == job_name(name):
-            return task.release(LATE_S)
-        registered_names = ", ".join(sorted(self._known))
-        raise Fail("not_found", f"this worker has no function {name}; it has {registered_names}", retryable=False)
 
 
 def _invoke(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
@@ -549,7 +544,7 @@ def _invoke(function: Function[..., Any], call: function_options.Invocation, tas
     return result
 
 
-def _stored_result(function: Function[..., Any], call: function_options.Invocation, task: Task) -> Any:
+def _stored_result(function: Function[..., Any], task: Task) -> Any:
     if task.ended:  # The function has reported its own outcome.
         return None
     values = function._values  # noqa: SLF001
@@ -558,9 +553,7 @@ def _stored_result(function: Function[..., Any], call: function_options.Invocati
             return values.encode_plain_kind(RESULT, task.result)
         return None if task.result is None else values.encode_result(task.result, allows_fragments=True)
     except Exception as error:
-        if "hands_on" in call:  # The next chain step must not run without this result.
-            raise Fail("result", f"cannot pass this result to the next function: {error}", retryable=False) from error
-        return discard_result(task, error)
+        raise unstorable_result(error) from error
 
 
 async def _in_submit_thread(call: Callable[[], T]) -> T:

@@ -52,6 +52,7 @@ def build_chain(first: Mapping[str, Any], others: tuple[Function[..., Any], ...]
         job["name"] = job_name(" | ".join(names))
     if others and isinstance(job.get("unique"), CallKey):
         job["unique"] = function_options.key_of_chain(job["unique"], names[1:])
+    # Without this, a worker of 0.16.0 would pass on the placeholder of a result that it cannot encode.
     calls[:-1] = [{**call, "hands_on": True} for call in calls[:-1]]
 
     ops = [{"kind": kind_of(name), "args": call} for name, call in zip(names, calls)]

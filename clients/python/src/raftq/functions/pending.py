@@ -23,10 +23,7 @@ class Pending(Generic[T]):
         self.job = job
 
     def get(self, timeout: float | None = None) -> T:
-        """Waits for the result. Raises `JobFailed` if the job fails, and `TimeoutError` after `timeout` seconds.
-
-        Raises `ResultDiscarded` if the function succeeded, but its result could not be encoded.
-        """
+        """Waits for the result. Raises `JobFailed` if the job fails, and `TimeoutError` after `timeout` seconds."""
         client = self.job.client
         client._wait_for_jobs([self.job], timeout, client.functions.can_rebuild_outcome)  # noqa: SLF001
         result: T = self.job.result

@@ -1,8 +1,8 @@
 """Encodes and rebuilds the arguments and results of one function.
 
 A value that consists of JSON's own types is already what a direct call would receive, so it travels as it is. Any other value is
-encoded by its annotation, and is marked if the receiver must rebuild it. A function with a plain kind shares its jobs with other
-languages, so its values are never marked and always rebuilt.
+encoded by its annotation, or else by tags that name its types, and is marked if the receiver must rebuild it. A function with a
+plain kind shares its jobs with other languages, so its values are never marked and always rebuilt.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 import functools
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Container, Mapping, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Union
 
@@ -24,7 +24,7 @@ from .callee import callee_of
 from .options import Invocation, arguments
 
 if TYPE_CHECKING:
-    from .._codec.base import Converter
+    from .._codec.base import Converter, Encoding
     from ..client import Client
 
 Parameter = inspect.Parameter
@@ -42,10 +42,18 @@ class Encoded(NamedTuple):
     #: Whether the receiver must rebuild the value from its annotation.
     is_typed: bool = False
     may_have_unset_fields: bool = False
+    has_tags: bool = False
+    typed_dicts: Container[int] = ()
+
+
+class OutdatedCode(Exception):
+    """This version of a function cannot receive a call whole."""
 
 
 class FunctionValues:
     """The converters of one function. Annotations are evaluated on first use, after their module has finished loading."""
+
+    _tags_values = True
 
     def __init__(self, body: Callable[..., Any], default: Callable[[Any], Any] | None) -> None:
         """`default` is the client's `encode`."""
@@ -62,17 +70,27 @@ class FunctionValues:
             "kwargs": {name: encoded[name].data for name in kwargs},
         }
 
-        if typed := [slot for slot in values if encoded[slot].is_typed]:
-            call["typed"] = typed
-            if unset := unset_fields.collect({slot: values[slot] for slot in typed if encoded[slot].may_have_unset_fields}):
-                call["unset"] = unset
+        typed = [slot for slot in values if encoded[slot].is_typed]
+        if not typed:
+            return call
+        from .._codec import given_fields  # noqa: PLC0415
+
+        # A worker of 0.16.0 would pass the tags to the function, but fails a call whose `typed` is not a list.
+        has_tags = any(encoded[slot].has_tags for slot in typed)
+        call.update({"typed": True, "tagged": typed} if has_tags else {"typed": typed})
+
+        if unset := unset_fields.collect({slot: values[slot] for slot in typed if encoded[slot].may_have_unset_fields}):
+            call["unset"] = unset
+        trees = [given_fields.collect([values[slot]], encoded[slot].typed_dicts) for slot in typed]
+        if any(trees):
+            call["given"] = trees
         return call
 
     def decode_call(self, call: Invocation, task: Task) -> tuple[list[Any], dict[str, Any]]:
-        """Returns the positional and keyword arguments of an invocation."""
+        """Returns the positional and keyword arguments of an invocation. Raises `OutdatedCode` if they lack a given field."""
         args = arguments(call, task)
         kwargs = {**call.get("kwargs", {})}
-        typed = call.get("typed", ())
+        typed = call.get("tagged") or call.get("typed", ())
         if call.get("takes_result"):
             args[0], is_typed = _results.unwrap(task.id, args[0])
             typed = [0] if is_typed else []
@@ -81,20 +99,33 @@ class FunctionValues:
 
         args = [self._decode(position, data) if position in typed else data for position, data in enumerate(args)]
         kwargs = {name: self._decode(name, data) if name in typed else data for name, data in kwargs.items()}
+        values: dict[int | str, Any] = dict([*enumerate(args), *kwargs.items()])
         if "unset" in call:
-            unset_fields.restore(dict([*enumerate(args), *kwargs.items()]), call["unset"])
+            unset_fields.restore(values, call["unset"])
+        for slot, given in zip(typed, call.get("given", ())):
+            self._check_fields(slot, values.get(slot), given)
         return args, kwargs
+
+    def _check_fields(self, slot: Slot, value: Any, given: Any) -> None:
+        from .._codec import given_fields  # noqa: PLC0415
+
+        if path := given_fields.find_dropped([value], given):
+            raise OutdatedCode(f"{self._describe(slot)} has no field {path}")
 
     def encode_result(self, value: Any, *, allows_fragments: bool = False) -> Any:
         """Returns the result to store, which is marked if it must be rebuilt."""
         encoded = self._encode(RESULT, value, allows_fragments)
-        if _results.is_marked(encoded.data):  # Without a marker of its own, the result would be taken for a marker.
+        # Without a marker of its own, the result would be taken for a marker.
+        if _results.is_marked(encoded.data) and not encoded.has_tags:
             return _results.typed(self.encode_annotated_result(value))
         return _results.typed(encoded.data) if encoded.is_typed else encoded.data
 
     def encode_annotated_result(self, value: Any) -> Any:
         """Returns the unmarked JSON form from which `decode_result` rebuilds the value."""
-        return self._convert(RESULT, value, is_plain_kind=False).data
+        data = self._convert(RESULT, value, self._encoding(), is_plain_kind=False).data
+        if _results.is_tagged(data):
+            raise TypeError(f"cannot encode the result as JSON: it would be taken for a tagged value; rename {_results.MARK}")
+        return data
 
     @property
     def has_result_annotation(self) -> bool:
@@ -105,7 +136,7 @@ class FunctionValues:
 
     def encode_plain_kind(self, slot: Slot, value: Any) -> Any:
         """Encodes the payload or the result of a plain kind."""
-        return self._convert(slot, value, is_plain_kind=True).data
+        return self._convert(slot, value, self._encoding(), is_plain_kind=True).data
 
     def decode_plain_kind(self, slot: Slot, data: Any) -> Any:
         return self._decode(slot, data, is_plain_kind=True)
@@ -114,19 +145,29 @@ class FunctionValues:
         with suppress(NotExactJson):
             return Encoded(exact_copy(value, allows_fragments=allows_fragments))
 
+        encoding = self._encoding()
         try:
-            return self._convert(slot, value, is_plain_kind=False)
+            return self._convert(slot, value, encoding, is_plain_kind=False)
         except TypeError:
-            # An annotation that is wrong, or exists only for type checkers, is no reason to reject what arrives intact.
+            # An annotation that is wrong is no reason to reject what arrives intact.
             with suppress(TypeError):
-                data = json_copy(value)
-                if self._is_intact(slot, value, data):
+                if not encoding.has_unsupported_annotation and _is_intact(value, data := json_copy(value)):
                     return Encoded(data)
             # The client's `encode` may convert a value to the type that the receiver has declared, such as a UUID to `str`.
             with suppress(TypeError):
                 if self._default is not None and self._is_declared(slot, data := json_copy(value, self._default)):
                     return Encoded(data)
-            raise
+            if not self._tags_values:
+                raise
+
+        # Tags come last, because every other form is part of the unique keys and the step digests that are stored.
+        return self._convert(slot, value, self._encoding(allows_tags=True), is_plain_kind=False)
+
+    def _encoding(self, *, allows_tags: bool = False) -> Encoding:
+        # Most programs pass only JSON, and the converters' imports would slow the startup of every worker process.
+        from .._codec.base import Encoding  # noqa: PLC0415
+
+        return Encoding(self._default, allows_tags=allows_tags)
 
     def _is_declared(self, slot: Slot, data: Any) -> bool:
         """Returns whether the annotation describes JSON data as it is. Raises `TypeError` for a mismatch."""
@@ -134,25 +175,18 @@ class FunctionValues:
 
         encoding = Encoding()
         self._converter(slot, is_plain_kind=False).encode(data, encoding)
-        return not (encoding.needs_annotation or encoding.has_unsupported_class)
+        return not (encoding.needs_annotation or encoding.has_unsupported_annotation)
 
-    def _is_intact(self, slot: Slot, value: Any, data: Any) -> bool:
-        from .._codec.base import Unresolved  # noqa: PLC0415
+    def _convert(self, slot: Slot, value: Any, encoding: Encoding, *, is_plain_kind: bool) -> Encoded:
+        from .._codec.base import Mismatch  # noqa: PLC0415
 
-        if any(issubclass(kind, (enum.Enum, tuple)) and kind is not tuple for kind in types_in([value])):
-            return False
-        return bool(data == value) or isinstance(self._converter(slot, is_plain_kind=False), Unresolved)
-
-    def _convert(self, slot: Slot, value: Any, *, is_plain_kind: bool) -> Encoded:
-        # Most programs pass only JSON, and the converters' imports would slow the startup of every worker process.
-        from .._codec.base import Encoding, Mismatch  # noqa: PLC0415
-
-        encoding = Encoding(self._default)
         try:
             data = self._converter(slot, is_plain_kind=is_plain_kind).encode(value, encoding)
         except (Mismatch, RecursionError) as error:
             raise TypeError(f"cannot encode {self._describe(slot)} as JSON: {error}") from None
-        return Encoded(data, encoding.needs_annotation, encoding.may_have_unset_fields)
+        return Encoded(
+            data, encoding.needs_annotation, encoding.may_have_unset_fields, encoding.allows_tags, encoding.typed_dicts
+        )
 
     def _decode(self, slot: Slot, data: Any, *, is_plain_kind: bool = False) -> Any:
         from .._codec.base import Mismatch  # noqa: PLC0415
@@ -209,7 +243,9 @@ class FunctionValues:
 
 
 class StepValues(FunctionValues):
-    """The converters of a step's function. The standard library's types and job handles need no annotation there."""
+    """The converters of a step's function. Only the whole result is tagged there, and can also contain job handles."""
+
+    _tags_values = False
 
     def __init__(self, body: Callable[..., Any], default: Callable[[Any], Any] | None, client: Client) -> None:
         super().__init__(body, default)
@@ -250,3 +286,9 @@ class StepValues(FunctionValues):
         if values is None or not values.has_result_annotation:
             raise TypeError("cannot rebuild the result: the step's lambda no longer calls an annotated function")
         return values
+
+
+def _is_intact(value: Any, data: Any) -> bool:
+    if any(issubclass(kind, (enum.Enum, tuple)) and kind is not tuple for kind in types_in([value])):
+        return False
+    return bool(data == value)

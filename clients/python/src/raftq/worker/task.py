@@ -12,12 +12,11 @@ from datetime import datetime, timezone
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, Literal, Protocol, Union
 
-from .. import _results
 from .._codec.plain import json_copy
 from .._transport.clock import now
 from .._wire.request import to_json
 from ..spec import INDEX_KEY, Priority, Spec, decode_body, serialize_spec
-from .error_text import ERROR_BYTES_MAX, MESSAGE_BYTES_MAX, format_traceback, head, printable, shorten, summary_of
+from .error_text import ERROR_BYTES_MAX, format_traceback, head, printable, shorten, summary_of
 from .failures import FailureReporting
 from .outcomes import DELAY_REQUIRED, DelayLimit, _seconds
 from .outcomes import Fail as Fail  # noqa: PLC0414  Other modules import the outcomes together with the task.
@@ -415,10 +414,7 @@ class Task(TaskUpdates):
         try:
             self._succeed_with(self.result, (), remove=self.is_removed, is_json=self.result is self.json_result)
         except Exception as cause:  # noqa: BLE001  Encoding a user's object can raise anything.
-            try:
-                self.succeed(discard_result(self, cause), remove=self.is_removed)
-            except Fail as failure:
-                self._fail(failure)
+            self._fail(unstorable_result(cause))
 
     def _fail(self, error: BaseException) -> None:
         if isinstance(error, Fail):
@@ -542,16 +538,11 @@ def as_fail(task: Task, error: BaseException) -> Fail:
     return failure
 
 
-def discard_result(task: Task, cause: Exception) -> object:
-    """Returns the marker to store for a function call's result that can't be encoded, because the call's work is done.
-
-    Raises a permanent `Fail` for any other kind, whose readers in other languages would take the marker for the result.
-    """
-    if task.kind.partition(":")[0] != "python":
-        raise Fail("result", f"cannot store the result: {cause}", retryable=False) from cause
-    log.warning("job %s succeeded, but its result is not valid JSON and was discarded: %s", task.id, cause)
-    task.log(f"the result is not valid JSON and was discarded: {cause}")
-    return _results.discarded(head(str(cause), MESSAGE_BYTES_MAX))
+def unstorable_result(cause: Exception) -> Fail:
+    """A retry would repeat the work, and then fail in the same way."""
+    failure = Fail("result", f"cannot store the result: {cause}", retryable=False)
+    failure.__cause__ = cause
+    return failure
 
 
 def is_generator_function(function: object) -> bool:
