@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import dataclasses
 import os
 import subprocess
 import sys
@@ -319,6 +320,32 @@ def test_options_of_task_and_call_override_those_of_the_backend(tasks: Any) -> N
         with_options(retries=1)(print)
 
 
+def test_keywords_of_the_task_decorator_are_job_options(tasks: Any) -> None:
+    # Django 6.1 passes the decorator's other keywords on like this.
+    fields = {field.name: getattr(tasks.read, field.name) for field in dataclasses.fields(django.tasks.Task)}
+
+    assert default_task_backend.task_class(**fields, retries=3).using(priority=1).job_options == {"retries": 3}
+    with pytest.raises(ValueError, match="unknown option 'retry'"):
+        default_task_backend.task_class(**fields, retry=3)
+
+
+def test_result_with_number_keys_has_their_text(tasks: Any) -> None:
+    with raftq.django.testing():
+        result = tasks.count_by_year.enqueue()
+        result.refresh()
+    assert result.return_value == {"2026": 3}
+
+
+def test_task_with_an_unknown_argument_is_left_to_other_workers(tasks: Any) -> None:
+    with pytest.raises(TypeError, match="unexpected keyword argument 'urgent'"):
+        tasks.reserve.enqueue(failures=0, urgent=True)
+
+    call = {"function": "orders.tasks.reserve", "kwargs": {"failures": 0, "urgent": True}}
+    with Node() as node, node.worker(get_client()) as client:
+        job = client.submit(kind="python:orders.tasks.reserve", args=call)
+        eventually(lambda: any("waiting for another worker" in line["text"] for line in job.log()))
+
+
 def test_unique_task_after_a_failure_runs_again(tasks: Any) -> None:
     reserve = with_options(tasks.reserve, unique="after-failure")
 
@@ -366,8 +393,7 @@ def test_test_switch_runs_both_apis_inside_a_test_case(tasks: Any) -> None:
             with raftq.django.testing() as jobs:
                 order = tasks.Order.objects.create(item="tea").pk
                 assert finished(tasks.read.enqueue(order)).return_value[0] == "tea"
-                with pytest.raises(NotImplementedError, match="cannot retry job"):
-                    tasks.insist.enqueue(failures=2)
+                assert finished(tasks.insist.enqueue(failures=2)).return_value == 3
                 failed = finished(with_options(tasks.reserve, retries=0).enqueue(failures=2))
                 assert failed.errors[0].exception_class == tasks.OutOfStock
                 assert tasks.Event.objects.get(task_id=failed.id).status == "FAILED"
@@ -423,11 +449,11 @@ def test_backend_with_invalid_option_is_improperly_configured(options: dict[str,
 @pytest.mark.parametrize("setting", ["JOB", "DEFAULTS"])
 def test_option_of_none_removes_the_value_of_the_backend(tasks: Any, setting: str) -> None:
     backend = RaftqBackend("default", {"OPTIONS": {setting: {"expire_ms": 1000, "timeout_s": 5}}})
-    with mock.patch.object(raftq.Client, "submit") as submit:
+    with mock.patch.object(raftq.Client, "_submit_finished") as submit:
         for task in (tasks.read, with_options(tasks.read, expire_ms=None), with_options(timeout_s=None)(tasks.read)):
             backend.enqueue(task, [1], {})
 
-    sent = [call.kwargs.keys() & {"expire_ms", "timeout_s"} for call in submit.call_args_list]
+    sent = [call.args[0].keys() & {"expire_ms", "timeout_s"} for call in submit.call_args_list]
     assert sent == [{"expire_ms", "timeout_s"}, {"timeout_s"}, {"expire_ms"}]
 
 

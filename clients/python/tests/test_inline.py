@@ -29,8 +29,6 @@ def observe(pending: raftq.Pending[Any]) -> tuple[object, ...]:
         outcome = pending.get(60)
     except raftq.JobFailed as error:
         outcome = (str(error).splitlines()[0], error.reason, error.summary, error.status)
-    except raftq.ResultDiscarded as error:
-        outcome = str(error)
     job = pending.job
     return job.id, outcome, job.state, job.status, job.suspended, job.submit_outcome, job.fields["progress"]
 
@@ -40,7 +38,7 @@ def test_inline_mode_and_node_agree(client: raftq.Client, node: Node) -> None:
     def act(how: str) -> object:
         task = raftq.current_task()
         task.progress(how)
-        if how == "raise":
+        if how == "raise" or (how == "raise twice" and task.attempt <= 2):
             raise ValueError(how)
         if how == "give up":
             raise raftq.Fail("declined", "no funds", retryable=False)
@@ -51,6 +49,9 @@ def test_inline_mode_and_node_agree(client: raftq.Client, node: Node) -> None:
     def observe_all() -> list[object]:
         return [
             observe(act.using(retries=3, unique="once").delay("return")),
+            observe(act.using(unique="once", limits=["smtp:1"]).delay("return")),
+            observe(act.using(retries=2, backoff={"base_ms": 0, "cap_ms": 0}).delay("raise twice")),
+            observe(act.using(retries=1, backoff={"base_ms": 0, "cap_ms": 0}).delay("raise twice")),
             observe(act.delay("raise")),
             observe(act.using(on_failure="error").delay("raise")),
             observe(act.using(retries=3).delay("give up")),
@@ -64,9 +65,7 @@ def test_inline_mode_and_node_agree(client: raftq.Client, node: Node) -> None:
         assert inline == observe_all()
 
 
-@pytest.mark.parametrize(
-    "options", [{"delay_ms": 1000}, {"limits": ["smtp:1"]}, {"depends": [(1, ["success"])]}, {"expire_ms": 0}, {"novelty": 1}]
-)
+@pytest.mark.parametrize("options", [{"delay_ms": 1000}, {"depends": [(1, ["success"])]}, {"expire_ms": 0}, {"novelty": 1}])
 @pytest.mark.filterwarnings("ignore:the cluster may reject")
 def test_option_with_an_effect_is_rejected_before_the_call(
     client: raftq.Client, options: dict[str, Any], monkeypatch: pytest.MonkeyPatch
@@ -106,7 +105,7 @@ HANDLERS: dict[str, Callable[[raftq.Task], object]] = {
 @pytest.mark.parametrize("action", HANDLERS)
 def test_action_that_needs_a_node_is_rejected(client: raftq.Client, action: str) -> None:
     with client.testing(handlers={"act": HANDLERS[action]}), pytest.raises(NotImplementedError, match=NEEDS_NODE):
-        client.submit(kind="act", retries=1)
+        client.submit(kind="act", retries=1, no_retry_after_ms=1)
 
 
 def test_rejection_that_a_function_catches_still_reaches_the_test(client: raftq.Client) -> None:

@@ -92,6 +92,11 @@ def audit(context: TaskContext) -> str:
 
 
 @task
+def count_by_year() -> dict[int, int]:
+    return {2026: 3}
+
+
+@task
 def return_a_set() -> set[int]:
     return {1}
 

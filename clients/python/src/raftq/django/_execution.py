@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import json
 import os
 import socket
 from collections.abc import Callable, Iterable, Iterator
@@ -22,6 +23,7 @@ from ..worker.task import Fail, Task, as_fail
 from ._discovery import as_declared, defined_tasks
 from ._limits import check_result, is_valid_queue
 from ._results import task_error, to_datetime, update, update_from_job
+from ._task import call_signature
 from ._tasks_api import TaskContext, TaskResultStatus, normalize_json, signals, task_backends
 
 #: The running job and its `TaskResult`.
@@ -62,7 +64,9 @@ def _body_of(task: Any) -> Callable[..., Any]:
     async def run_async(*args: Any, **kwargs: Any) -> Any:
         return await run(*args, **kwargs)
 
-    return run_async if inspect.iscoroutinefunction(task.func) else run
+    body: Callable[..., Any] = run_async if inspect.iscoroutinefunction(task.func) else run
+    vars(body)["__signature__"] = call_signature(task)
+    return body
 
 
 def _send_signals(client: Client, alias: str) -> None:
@@ -153,11 +157,22 @@ def _running_result(client: Client, backend: Any, job: Task) -> Any:
 def _return_value(client: Client, job: Task) -> Any:
     """Django's backends fail a task whose return value can't be stored. A retry would only repeat the work."""
     try:
-        value = client.functions.plain(normalize_json(job.result))
+        value = client.functions.plain(_with_text_keys(normalize_json(job.result)))
         check_result(value, job.args)
     except (TypeError, ValueError) as error:
         raise Fail("builtins.TypeError", f"cannot store the return value: {error}", retryable=False) from error
     return value
+
+
+def _with_text_keys(value: Any) -> Any:
+    """Django accepts a result such as `{2026: 3}`, and its backends store the keys as JSON does."""
+
+    def to_dict(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        if len(members := dict(pairs)) < len(pairs):
+            raise TypeError("two keys of a dictionary have the same text")
+        return members
+
+    return json.loads(json.dumps(value), object_pairs_hook=to_dict)
 
 
 def _finish(backend: Any, result: Any, status: Any) -> None:

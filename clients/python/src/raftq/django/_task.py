@@ -8,6 +8,7 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Any
 
+from .._introspection import signature
 from ..functions import options as function_options
 from ..functions.schedules import FIELDS as SCHEDULE_OPTIONS
 from ._settings import TASK_OPTIONS, reject_unknown
@@ -20,6 +21,22 @@ class RaftqTask(Task):
 
     # The task of a fetched result lacks the options of the call, but must equal the task that was enqueued.
     job_options: Mapping[str, Any] = dataclasses.field(default_factory=dict, compare=False)
+
+
+def new_task(**fields: Any) -> RaftqTask:
+    """Takes the job options from the keywords that Django 6.1 passes on, as in `@task(retries=3)`."""
+    names = {field.name for field in dataclasses.fields(RaftqTask)}
+    task = RaftqTask(**{name: value for name, value in fields.items() if name in names})
+    options = {name: value for name, value in fields.items() if name not in names}
+    return with_options(**options)(task) if options else task
+
+
+def call_signature(task: Any) -> inspect.Signature:
+    """Returns the parameters that `enqueue` fills. They have no annotations, because Django passes only JSON."""
+    parameters = list(signature(task.func, follow_wrapped=False).parameters.values())
+    if task.takes_context and parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
+        del parameters[0]
+    return inspect.Signature([parameter.replace(annotation=inspect.Parameter.empty) for parameter in parameters])
 
 
 def with_options(task: Any = None, /, **options: Any) -> Any:

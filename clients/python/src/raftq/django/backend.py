@@ -22,7 +22,7 @@ from ._execution import register_tasks
 from ._limits import QUEUE_RULE, is_valid_queue
 from ._results import new_result, to_datetime, update, update_from_job
 from ._settings import parse_options
-from ._task import RaftqTask, with_options
+from ._task import call_signature, new_task, with_options
 from ._tasks_api import BaseTaskBackend, InvalidTask, TaskResultDoesNotExist, normalize_json, signals
 
 __all__ = ["RaftqBackend", "with_options"]
@@ -34,7 +34,7 @@ KEY_PREFIX = "django:"
 class RaftqBackend(BaseTaskBackend):
     """Stores each enqueued task as a job. `manage.py raftq_worker` runs the jobs."""
 
-    task_class = RaftqTask
+    task_class = staticmethod(new_task)
     supports_defer = True
     supports_async_task = True
     supports_get_result = True
@@ -54,6 +54,8 @@ class RaftqBackend(BaseTaskBackend):
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
         """Submits the task. In a transaction, the submission happens on commit, unless `ENQUEUE_ON_COMMIT` is false."""
         self.validate_task(task)
+        # A worker would take an unknown argument for the sign of a deploy, and leave the job to other workers.
+        call_signature(task).bind_partial(*args, **kwargs)
         client = self._options.client
         options = {name: value for name, value in self._options_of(task).items() if name not in SCHEDULE_OPTIONS}
 

@@ -25,12 +25,12 @@ from ..worker.task import Task, invoke_handler
 T = TypeVar("T")
 Handler = Callable[[Task], object]
 
-#: The fields that cannot affect a job's first attempt. Those of the last two lines are rejected when they would take effect.
+#: The fields that cannot affect a job's outcome. Those of the last two lines are rejected when they would take effect.
 INERT_FIELDS = frozenset(
     {
         *("kind", "args", "body", "queue", "name", "priority", "groups", "tenant", "meta", "index", "params"),
-        *("comment", "reason", "lease_ms", "lost_limit", "rerun_on_loss", "on_failure"),
-        *("retries", "backoff", "no_retry_after_ms", "timeout_s", "grace_s"),
+        *("comment", "reason", "lease_ms", "lost_limit", "rerun_on_loss", "on_failure", "limits", "retries", "backoff"),
+        *("no_retry_after_ms", "timeout_s", "grace_s"),
         *("unique", "unique_until", "on_conflict"),
     }
 )
@@ -49,7 +49,8 @@ class InlineMode:
         self._run = run
         self._handlers = handlers
         self._lock = threading.Lock()
-        self._keys: set[str] = set()
+        #: The fields of the latest job that has used each key.
+        self._keys: dict[str, Fields] = {}
         self._rejections: list[NotImplementedError] = []
         #: The jobs, in submission order.
         self.jobs: list[Job] = []
@@ -84,13 +85,13 @@ class InlineMode:
             if self._handler(spec) and (option := _active_option(spec)):
                 self.reject("run a chain" if option == "ops" else f"run a job with the option {option}")
 
-        keys = [f"unique key {spec['unique']}" for spec in specs if spec.get("unique")]
         with self._lock:
-            for key in keys + ([f"idempotency key {idempotency_key}"] if idempotency_key else []):
-                if key in self._keys:
-                    self.reject(f"use the {key} twice")
-                self._keys.add(key)
             jobs = [Job(self._client, len(self.jobs) + offset, fields=_recorded(spec)) for offset, spec in enumerate(specs, 1)]
+            if idempotency_key:
+                self._take_key(f"idempotency key {idempotency_key}", {}, is_reusable=False)
+            for fields in (job.fields for job in jobs if job.fields.get("unique")):
+                is_once = body.get("once") or fields.get("on_conflict") == "skip_succeeded"
+                self._take_key(f"unique key {fields['unique']}", fields, is_reusable=not is_once)
             self.jobs += jobs
 
         for job, spec in zip(jobs, specs):
@@ -98,6 +99,12 @@ class InlineMode:
             if handle := self._handler(spec):
                 self._execute(job.fields, handle)
         return {"results": [{"ok": True, "id": job.id, "existed": False} for job in jobs]}
+
+    def _take_key(self, key: str, job: Fields, *, is_reusable: bool) -> None:
+        """A finished job no longer holds its unique key."""
+        if key in self._keys and not (is_reusable and self._keys[key].get("status") in ("success", "error")):
+            self.reject(f"use the {key} twice")
+        self._keys[key] = job
 
     def _fetch(self, job_id: int, *, waits: bool) -> Fields:
         if not 1 <= job_id <= len(self.jobs):
@@ -117,8 +124,17 @@ class InlineMode:
         return self._client.functions.run_in_thread if self._client.functions.find(kind, op.get("args")) else None
 
     def _execute(self, fields: Fields, handle: Handler) -> None:
-        (op,) = fields["ops"]
-        op["attempts"] = 1
+        task, errors = self._attempt(fields, handle)
+        while _is_retried(task):  # A backoff changes no outcome.
+            fields["ops"][0]["history"].append(_failed_attempt(task.outcome))
+            task, errors = self._attempt(fields, handle)
+
+        _record_outcome(fields, task.outcome)
+        if errors and self.propagates_errors:
+            raise errors[0]
+
+    def _attempt(self, fields: Fields, handle: Handler) -> tuple[_InlineTask, list[BaseException]]:
+        fields["ops"][0]["attempts"] += 1
         fields["status"] = "running"
         task = _InlineTask(fields, self._client, self.reject)
         earlier_rejections = len(self._rejections)
@@ -126,7 +142,7 @@ class InlineMode:
 
         def announce(failure: Failure) -> None:
             errors.append(failure.error)
-            if failure.is_final and len(self._rejections) == earlier_rejections:
+            if len(self._rejections) == earlier_rejections:
                 self._client.functions.failure_hooks.announce(failure)
 
         task.reporting.deliver = announce
@@ -139,17 +155,15 @@ class InlineMode:
             raise self._rejections[earlier_rejections]
         if effect := _further_effect(task, fields):
             self.reject(f"{effect} job {task.id} ({task.title})", next(iter(errors), None))
-
-        _record_outcome(fields, task.outcome)
-        if errors and self.propagates_errors:
-            raise errors[0]
+        return task, errors
 
 
 class _InlineTask(Task):
     """A task that is its own lease holder."""
 
     def __init__(self, fields: Fields, client: Client, reject: Callable[[str], NoReturn]) -> None:
-        job = {**fields, "failures": 0, "results": [], "scheduled_at": int(time.time() * 1000)}
+        failures = fields["ops"][0]["attempts"] - 1
+        job = {**fields, "failures": failures, "results": [], "scheduled_at": int(time.time() * 1000)}
         limit_s = fields.get("timeout_s")
         op = {**fields["ops"][0], "timeout_ms": limit_s and limit_s * 1000}
         super().__init__(
@@ -194,13 +208,22 @@ def _recorded(spec: Fields) -> Fields:
     return fields if _active_option(spec) else {**fields, "status": "queued", "fail_reason": None}
 
 
+def _is_retried(task: _InlineTask) -> bool:
+    is_retryable = task.outcome.get("outcome") == "failure" and task.outcome.get("retryable", True)
+    return bool(is_retryable and task.attempt <= task.job["retries"])
+
+
+def _failed_attempt(outcome: Fields) -> Fields:
+    return {name: outcome.get(name) for name in ("fail_reason", "error", "summary", "ended_at")}
+
+
 def _further_effect(task: _InlineTask, fields: Fields) -> str | None:
     """Names what a node would do beyond storing the outcome."""
     outcome = task.outcome
     effects = {
         "apply the time limit of": task.stop.cause is not None,
         "requeue or hold": outcome["do"] != "finish",
-        "retry": outcome.get("outcome") == "failure" and outcome.get("retryable", True) and fields["retries"],
+        "retry": _is_retried(task) and fields.get("no_retry_after_ms") is not None,
         "delay the limit group of": "delay_limit" in outcome,
         "submit the follow-up jobs of": "jobs" in outcome,
         "delete": "remove" in outcome,
@@ -219,4 +242,4 @@ def _record_outcome(fields: Fields, outcome: Fields) -> None:
     is_finished = fields.get("on_failure") not in (None, "bury")
     fields.update(status="error" if is_finished else "buried", suspended=None if is_finished else "failed")
     fields["fail_reason"] = outcome["fail_reason"]
-    op["history"] = [{name: outcome.get(name) for name in ("fail_reason", "error", "summary", "ended_at")}]
+    op["history"].append(_failed_attempt(outcome))
