@@ -29,7 +29,7 @@ x-service: &service
   # Reaps what commands leave behind.
   init: true
   restart: on-failure
-  # A node lets its jobs end and another one lead before it stops. A worker gives its jobs back.
+  # A node lets its jobs end and another one lead before it stops. A worker lets its jobs end, or gives them back.
   stop_grace_period: 60s
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
@@ -104,7 +104,8 @@ services:
     volumes: ["n3:/data", "admin:/access:ro", "./node.toml:/etc/raftq/cluster.toml:ro,z"]
   worker:
     <<: *service
-    command: [worker]
+    # 15 s less than stop_grace_period, to stop the remaining commands and report them.
+    command: [worker, --grace, 45s]
     depends_on: { tokens: { condition: service_completed_successfully } }
     environment: *client
     volumes: ["work:/access:ro"]

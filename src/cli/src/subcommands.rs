@@ -302,7 +302,8 @@ pub enum Command {
     #[command(after_help = beanstalkd::NOTES)]
     Beanstalkd(beanstalkd::BeanstalkdArgs),
     /// Run jobs on this machine, or manage workers
-    #[command(after_help = "On SIGTERM or Ctrl-C, the worker stops its commands and requeues their jobs.\n\n\
+    #[command(after_help = "On SIGTERM, the worker lets its commands finish for --grace. After that, or on Ctrl-C, it \
+                            stops them and requeues their jobs.\n\n\
                             Examples:\n  \
                             raftq worker --queue etl --slots 4 --ram 8G\n  \
                             raftq worker -q etl --max-time 2h --exit-when-idle\n  \

@@ -4,6 +4,7 @@ mod allocations;
 mod autoscaler;
 mod commands;
 mod devices;
+mod drain;
 mod environment;
 mod frozen;
 mod gpu_sweep;

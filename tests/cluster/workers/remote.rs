@@ -272,7 +272,7 @@ fn stop_worker_without_leader_kills_commands_and_reports_lost_results() {
     });
 
     leave_a_minority(&cluster);
-    assert_eq!(worker.end_with(Signal::SIGTERM, END_UNSERVED), Some(6), "the cluster was not told");
+    assert_eq!(worker.end_with(Signal::SIGINT, END_UNSERVED), Some(6), "the cluster was not told");
     assert!(!std::path::Path::new(&format!("/proc/{pid}")).exists(), "its command goes with it");
     let worker_log = fs::read_to_string(cluster.directory().join("worker.log")).unwrap();
     assert!(worker_log.contains("cannot report the results of some jobs"), "{worker_log}");
@@ -383,7 +383,7 @@ fn hang_up_worker_that_ignores_the_signal_keeps_running() {
 /// Starts a worker that inherits this action for SIGHUP.
 fn start_with_hangup_action(cluster: &Cluster, action: &str) -> Process {
     let script = format!("$SIG{{HUP}} = '{action}'; exec @ARGV");
-    let arguments = ["-e", &script, BINARY, "worker", "--queue", "remote"];
+    let arguments = ["-e", &script, BINARY, "worker", "--queue", "remote", "--grace", "0s"];
     Process::start_version(Path::new("perl"), cluster, "worker", &arguments)
 }
 

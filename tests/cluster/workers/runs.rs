@@ -50,6 +50,12 @@ fn pid(process: u32) -> Pid {
     Pid::from_raw(i32::try_from(process).expect("a process id"))
 }
 
+/// Returns the supervisor of a command.
+fn parent(command: Pid) -> Pid {
+    let status = fs::read_to_string(format!("/proc/{command}/status")).expect("the process runs");
+    pid(status.lines().find_map(|line| line.strip_prefix("PPid:")?.trim().parse().ok()).expect("it has a parent"))
+}
+
 /// Returns jobs that react differently to SIGTERM. A service manager sends that signal to all processes when it stops a
 /// service or the machine.
 fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
@@ -96,6 +102,7 @@ fn sigterm_to_node_and_commands_reruns_jobs() {
     // Signal the node first, because a busy machine can handle simultaneous signals in any order.
     term(&[node]);
     eventually("the node has heard it", SOON, || leader.log().contains("stopping gracefully").then_some(()));
+    term(&[parent(groups[0])]);
     term(&commands);
     fs::write(cluster.directory().join("told"), "").unwrap();
 
@@ -108,21 +115,25 @@ fn sigterm_to_worker_and_commands_reruns_jobs() {
     let cluster = Cluster::of_one();
     let session = Session::new(&cluster, "q");
     let mut specs = specs(&cluster, "remote");
-    // On SIGTERM, a worker stops its running commands instead of waiting for them.
+    // A worker does not wait for commands that were signaled too, and ignores their exit codes however long they take.
+    specs[1]["shell"] = json!(twice(&cluster, "trap", "'trap \"\" TERM; sleep 1.5; exit 0'", "sleep 300 & wait"));
     specs[2]["shell"] = json!(twice(&cluster, "deaf", "-", "true"));
     let ids = session.submit_each(&specs);
 
-    let arguments = ["worker", "--queue", "remote", "--slots", "4"];
+    let arguments = ["worker", "--queue", "remote", "--slots", "4", "--grace", "1h"];
     let worker = Process::start(&cluster, "worker", &arguments);
     let groups: Vec<Pid> = [0, 1, 3].iter().map(|at| Pid::from_raw(-group(&session, ids[*at]).as_raw())).collect();
     until_all_run(&cluster);
     session.wait_status(ids[2], "success");
 
+    let supervisor = parent(group(&session, ids[0]));
+
     // Signal the worker first, as in the previous test. The worker also stops its commands, so some may have exited.
     worker.terminate();
     let log = cluster.directory().join("worker.log");
-    let is_stopping = || fs::read_to_string(&log).unwrap_or_default().contains("stopping running jobs").then_some(());
+    let is_stopping = || fs::read_to_string(&log).unwrap_or_default().contains("running jobs").then_some(());
     eventually("the worker handles the signal", SOON, is_stopping);
+    term(&[supervisor]);
     groups.iter().for_each(|group| _ = kill(*group, Signal::SIGTERM));
     assert_eq!(worker.ended(SOON), Some(0));
 

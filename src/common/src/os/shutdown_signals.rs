@@ -5,9 +5,6 @@ use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives SIGTERM and SIGINT. After `listen`, these signals no longer terminate the process.
-///
-/// The runner's `watch_stop_signals` does not use this type, because it also handles SIGUSR2 and continues if it cannot
-/// install any handler.
 pub struct TerminationSignals {
     terminate: Signal,
     interrupt: Signal,

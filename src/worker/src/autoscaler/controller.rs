@@ -145,7 +145,7 @@ impl<'a> Autoscaler<'a> {
     /// in a batch system exit automatically when idle.
     pub async fn shutdown(&self) {
         if self.system.via == BackendKind::Local && self.lock.is_held() && local::stop(&self.system.launch) > 0 {
-            self.report("waiting for workers to exit; send the signal again to kill their jobs");
+            self.report("waiting for workers to exit; send the signal again to stop their jobs");
             while !local::list_workers(&self.system.launch).is_empty() {
                 tokio::time::sleep(SHUTDOWN_POLL_INTERVAL).await;
             }

@@ -50,8 +50,6 @@ pub enum ToSupervisor {
     Tail {
         lease: u64,
     },
-    /// The node received a stop signal.
-    StopRequested,
     /// Requests a `Pong`, which shows that the supervisor's loop is responsive.
     Ping,
 }
@@ -128,6 +126,10 @@ pub enum FromSupervisor {
         ram_mb: u64,
         /// Whether this is the final tail, which precedes `Ended` if the command wrote more than its report holds.
         is_last: bool,
+    },
+    /// The supervisor received a stop signal, which the commands have probably received too.
+    Signaled {
+        at: Boottime,
     },
     Ended(Box<ExitReport>),
 }

@@ -34,6 +34,8 @@ pub struct RemoteWorkerConfig {
     pub allocation: Option<AllocationTime>,
     /// Whether such an extension also applies to `max_time`.
     pub extend_with_allocation: bool,
+    /// How long running commands have to finish after SIGTERM.
+    pub grace: Duration,
     pub exit_when_idle: bool,
     /// With `exit_when_idle`, how long the worker waits for more jobs.
     pub idle_time: Option<Duration>,

@@ -3,6 +3,7 @@
 mod allocation;
 mod claims;
 mod config;
+mod drain;
 mod gpu_overlap;
 mod heartbeat;
 mod instance_record;
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 use self::{
     allocation::AllocationWatch,
     claims::Offer,
+    drain::Drain,
     gpu_overlap::GpuHardware,
     heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
     lease_deadlines::LeaseRenewals,
@@ -131,13 +133,12 @@ struct RemoteWorker<'a> {
     // receive a signal.
     /// When the shutdown started. The worker stops claiming and exits after reporting everything.
     stopping_since: Option<Instant>,
-    /// The longest grace period of the jobs that the shutdown interrupted.
-    longest_grace: Duration,
+    drain: Drain,
     /// A permanent error. The worker stops claiming and exits with this error after its jobs finish.
     fatal_error: Option<ClientError>,
     /// Whether the worker has received a shutdown signal.
     was_signaled: bool,
-    /// When a second signal came. The worker then kills its commands and waits only briefly.
+    /// When a repeated signal came. The worker then kills its commands and waits only briefly.
     forced_at: Option<Instant>,
     /// When a command of this worker last exited.
     last_exit_at: Instant,
@@ -256,7 +257,7 @@ impl<'a> RemoteWorker<'a> {
             allocation: AllocationWatch::new(config, now),
             pending_allocation: None,
             stopping_since: None,
-            longest_grace: Duration::ZERO,
+            drain: Drain::default(),
             fatal_error: None,
             was_signaled: false,
             forced_at: None,
@@ -292,6 +293,7 @@ impl<'a> RemoteWorker<'a> {
 
             self.handle_next_event(&mut signals, self.wake_at(now)).await;
             self.check_lifetime(Instant::now());
+            self.check_drain(Instant::now());
         }
     }
 
@@ -338,7 +340,7 @@ impl<'a> RemoteWorker<'a> {
             self.stops.retry_at(),
         ];
 
-        // Node availability can change without an event, so a stopping worker polls.
+        // Node availability can change without an event, so a stopping worker polls. That also times the drain.
         let sleep_max = if is_stopping { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
         timers.into_iter().flatten().fold(now + sleep_max, Instant::min)
     }
@@ -391,6 +393,7 @@ impl<'a> RemoteWorker<'a> {
         for lease in &finished.leases {
             self.last_exit_at = Instant::now();
             self.lifetime.record_exit(*lease);
+            self.drain.record_exit(*lease);
             self.live_output.mark_finished(*lease, self.runner.last_tail(*lease));
         }
         if !finished.leases.is_empty() {
@@ -474,7 +477,7 @@ impl<'a> RemoteWorker<'a> {
         // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted. If even
         // those fail, the cluster will accept no reports about these jobs.
         if self.fatal_error.is_some() && !self.report_has_claim {
-            self.begin_shutdown();
+            self.interrupt_jobs();
         }
     }
 

@@ -6,40 +6,57 @@ use raftq_api::LeaseId;
 use raftq_common::os::systemd;
 use tokio::time::Instant;
 
-use super::{DEFAULT_GRACE, RemoteWorker, WorkerError, stop_signals::StopSignal};
+use super::{DEFAULT_GRACE, RemoteWorker, WorkerError, drain::Drain, stop_signals::StopSignal};
 
 /// How long a stopping worker waits for responses to its final reports.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// Replaces `SHUTDOWN_TIMEOUT` if no node responds or there is no leader. This time is longer than an election but
 /// short enough for a waiting user.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The shutdown timeout after a second signal. Killed commands exit within this time.
+/// The shutdown timeout after a repeated signal. Killed commands exit within this time.
 const FORCED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long systemd must wait beyond the longest grace period, for the final reports and output.
+/// How long systemd must wait beyond the last grace period, for the final reports and output.
 const SERVICE_STOP_MARGIN: Duration = Duration::from_secs(55);
 
 impl RemoteWorker<'_> {
-    /// Handles a shutdown signal. A second signal skips the grace period, unless that signal is a hangup.
+    /// Handles a shutdown signal. The phases are: let the jobs finish, interrupt them, and kill them. Each further signal
+    /// skips to the next phase, unless that signal is a hangup.
     pub(super) fn handle_stop_signal(&mut self, signal: StopSignal) {
         match signal {
-            StopSignal::Hangup => return self.begin_shutdown(),
-            StopSignal::AllocationExpired => {
-                self.mark_expired();
-                self.begin_shutdown();
-            }
-            StopSignal::Terminate => {}
+            StopSignal::Hangup => return self.begin_shutdown(self.config.grace),
+            StopSignal::AllocationExpired => self.mark_expired(),
+            StopSignal::Terminate | StopSignal::Interrupt => {}
         }
 
         // Track signals separately, because the worker may have started to shut down without a signal.
-        if !self.was_signaled {
-            self.was_signaled = true;
+        let is_first = !std::mem::replace(&mut self.was_signaled, true);
+        if is_first && signal == StopSignal::Terminate {
+            self.begin_shutdown(self.config.grace);
+            if self.drain.is_waiting() {
+                self.context.observer.note("waiting for running jobs; send the signal again to stop them");
+            }
+        } else if is_first || self.drain.is_waiting() {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them immediately");
-            self.begin_shutdown();
+            self.interrupt_jobs();
+        } else {
+            self.context.observer.note("killing running jobs");
+            self.force_shutdown();
+        }
+    }
+
+    /// Interrupts the jobs that have had their time to finish.
+    pub(super) fn check_drain(&mut self, now: Instant) {
+        if !self.drain.is_waiting() {
             return;
         }
 
-        self.context.observer.note("killing running jobs");
-        self.force_shutdown();
+        // Slurm signals all processes. A command that then saves a checkpoint and exits with 0 has not finished.
+        if self.runner.commands_signaled_at().is_some_and(|at| self.drain.covers(at)) {
+            return self.interrupt_jobs();
+        }
+        for lease in self.drain.take_due(now) {
+            self.holder.interrupt(lease, self.grace(lease));
+        }
     }
 
     /// Interrupts jobs and shuts down as the end of the worker's lifetime approaches.
@@ -50,7 +67,7 @@ impl RemoteWorker<'_> {
         }
         if self.lifetime.time_for_jobs(now).is_some_and(|left| left.is_zero()) {
             self.mark_expired();
-            self.begin_shutdown();
+            self.interrupt_jobs();
         }
     }
 
@@ -65,28 +82,34 @@ impl RemoteWorker<'_> {
         }
     }
 
-    /// Stops claiming, interrupts the running jobs and releases them.
-    pub(super) fn begin_shutdown(&mut self) {
+    /// Stops claiming, and gives the running jobs `period` to finish.
+    fn begin_shutdown(&mut self, period: Duration) {
         if self.stopping_since.is_some() {
             return;
         }
-        self.stopping_since = Some(Instant::now());
+        let now = Instant::now();
+        self.stopping_since = Some(now);
 
-        for (_, lease) in self.holder.table().running() {
-            let grace = self.grace(lease);
-            self.longest_grace = self.longest_grace.max(grace);
-            self.holder.interrupt(lease, grace);
-        }
+        let jobs = self.holder.table().running().map(|(_, lease)| (lease, self.grace(lease)));
+        self.drain = Drain::new(period, jobs, now);
 
-        let timeout_us = (self.longest_grace + SERVICE_STOP_MARGIN).as_micros();
+        let timeout_us = (self.drain.length() + SERVICE_STOP_MARGIN).as_micros();
         systemd::notify(&format!(
-            "STOPPING=1\nSTATUS=stopping commands and releasing their jobs\nEXTEND_TIMEOUT_USEC={timeout_us}"
+            "STOPPING=1\nSTATUS=waiting for commands to finish or stop\nEXTEND_TIMEOUT_USEC={timeout_us}"
         ));
+    }
+
+    /// Stops claiming, interrupts the running jobs and releases them.
+    pub(super) fn interrupt_jobs(&mut self) {
+        self.begin_shutdown(Duration::ZERO);
+        for lease in self.drain.take_all() {
+            self.holder.interrupt(lease, self.grace(lease));
+        }
     }
 
     /// Kills the running jobs, and waits only briefly for their reports.
     pub(super) fn force_shutdown(&mut self) {
-        self.begin_shutdown();
+        self.interrupt_jobs();
         self.forced_at.get_or_insert_with(Instant::now);
         self.holder.table().running().for_each(|(_, lease)| self.holder.interrupt(lease, Duration::ZERO));
     }
@@ -101,7 +124,7 @@ impl RemoteWorker<'_> {
     pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
         let since = self.stopping_since?;
         let has_commands = self.runner.running() > 0 || self.holder.table().running().next().is_some();
-        let last_exit = if has_commands { since + self.longest_grace } else { self.last_exit_at.max(since) };
+        let last_exit = if has_commands { since + self.drain.length() } else { self.last_exit_at.max(since) };
 
         let report_deadline = last_exit + SHUTDOWN_TIMEOUT;
         let unserved_since = self.context.client.unserved_since().filter(|_| !has_commands);

@@ -9,8 +9,9 @@ use crate::sys::inherited_signals;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StopSignal {
-    /// SIGTERM or SIGINT.
     Terminate,
+    /// SIGINT, usually from Ctrl-C.
+    Interrupt,
     /// SIGHUP. When a terminal closes, both the kernel and the shell can send this signal.
     Hangup,
     /// SIGUSR2, which LSF sends when an allocation expires, and Slurm if `raftq runners` submitted the worker.
@@ -38,7 +39,9 @@ impl StopSignals {
     pub async fn next(&mut self) -> StopSignal {
         let Self { termination, hangup, allocation_expired } = self;
         tokio::select! {
-            _ = termination.next() => StopSignal::Terminate,
+            kind = termination.next() => {
+                if kind == SignalKind::interrupt() { StopSignal::Interrupt } else { StopSignal::Terminate }
+            }
             Some(()) = async { hangup.as_mut()?.recv().await } => StopSignal::Hangup,
             _ = allocation_expired.recv() => StopSignal::AllocationExpired,
         }

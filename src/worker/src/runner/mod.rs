@@ -164,8 +164,8 @@ pub(crate) struct RunnerInner {
     /// The serial numbers of the last deadline that was sent, and of the last one that the supervisor confirmed.
     alive_serial: AtomicU64,
     confirmed_serial: AtomicU64,
-    /// When this process last got a signal to stop.
-    pub(crate) stop_requested_at: watch::Sender<Option<Boottime>>,
+    /// When the supervisor last received a stop signal.
+    signaled_at: watch::Sender<Option<Boottime>>,
     background_tasks: TaskTracker,
 }
 
@@ -195,13 +195,10 @@ impl Runner {
             alive_until: watch::Sender::new(Boottime::ZERO),
             alive_serial: AtomicU64::new(0),
             confirmed_serial: AtomicU64::new(0),
-            stop_requested_at: watch::Sender::new(None),
+            signaled_at: watch::Sender::new(None),
             background_tasks: TaskTracker::new(),
         });
 
-        shared
-            .background_tasks
-            .spawn(abort_on_panic(FATAL_MESSAGE, task::boxed(shutdown_detection::watch_stop_signals(shared.clone()))));
         shared
             .background_tasks
             .spawn(abort_on_panic(FATAL_MESSAGE, task::boxed(heartbeat_scratch_root(shared.clone()))));
@@ -334,6 +331,11 @@ impl Runner {
         let mut running = self.shared.running.subscribe();
         let idle = tokio::time::timeout(time_limit, running.wait_for(|count| *count == 0)).await;
         if idle.is_ok() { Ok(()) } else { Err(KillTimeoutError(self.running())) }
+    }
+
+    /// When a stop signal was last sent to all processes, including the commands.
+    pub(crate) fn commands_signaled_at(&self) -> Option<Boottime> {
+        *self.shared.signaled_at.borrow()
     }
 
     pub fn running(&self) -> usize {
@@ -541,6 +543,10 @@ impl RunnerInner {
             FromSupervisor::Pong { alive_serial } => {
                 self.confirmed_serial.store(*alive_serial, Ordering::Relaxed);
                 return self.unanswered_pings.store(0, Ordering::Relaxed);
+            }
+            FromSupervisor::Signaled { at } => {
+                self.signaled_at.send_replace(Some(*at));
+                return;
             }
             FromSupervisor::Started { lease, .. }
             | FromSupervisor::Lines { lease, .. }

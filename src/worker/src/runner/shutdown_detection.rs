@@ -5,9 +5,12 @@
 //! the commands. A command can then exit before the node reacts, even with status 0, because `trap 'exit 0' TERM` is
 //! common. The command's work is incomplete, so it is treated as interrupted and rerun.
 //!
+//! The supervisor's signal is the evidence. Rejected alternative: also count the node's signal. A node or worker that is
+//! signaled alone lets its commands finish, and those that finish right away would run twice.
+//!
 //! | The command | Interrupted? |
 //! |---|---|
-//! | Died of TERM, INT or USR2 | If the node or its supervisor also received a stop signal, before or just after |
+//! | Died of TERM, INT or USR2 | If the supervisor also received a stop signal, before or just after |
 //! | Exited otherwise, and caught or ignored TERM | If it exited within a second of the signal |
 //! | Exited otherwise, and would have died of TERM | No, because it never received TERM |
 //!
@@ -18,51 +21,47 @@
 //! finished just before the supervisor learned of the signal would then run twice. If `/proc` is unreadable, the second
 //! row of the table applies.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use nix::libc::{SIGINT, SIGTERM, SIGUSR2};
 use raftq_common::clock::boottime::Boottime;
 use serde::{Deserialize, Serialize};
-use tokio::signal::unix::{SignalKind, signal};
 
 use super::RunnerInner;
 use crate::{
-    protocol::{ExitKind, ExitReport, ToSupervisor, failure_reason::FailureReason},
+    protocol::{ExitKind, ExitReport, failure_reason::FailureReason},
     sys::procfs,
 };
 
 /// A command that takes longer than this to exit after a signal is assumed to have finished its work.
 const WINDOW_MS: u64 = 1000;
 /// How far apart signals may arrive that were sent at the same moment.
-const SKEW_MS: u64 = 200;
+pub(crate) const SKEW_MS: u64 = 200;
 
 /// What the supervisor knows of a signal that may have ended a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SignalEvidence {
     /// When the command's main process exited.
     pub ended_at: Option<Boottime>,
-    /// When the supervisor last received a stop signal, or learned that the node had.
-    pub requested_at: Option<Boottime>,
     /// Whether the command caught or ignored TERM. `None` if `/proc` is unreadable.
     pub handled_term: Option<bool>,
 }
 
 impl SignalEvidence {
-    /// `requested_at` is when the node was told to stop.
-    fn is_interrupted(self, end: &ExitKind, requested_at: Option<Boottime>) -> bool {
-        let Some(ended_at) = self.ended_at else { return false };
-        let is_before = |stop_request: &Boottime| stop_request.ms_since(ended_at) <= SKEW_MS;
-        let mut requests = [requested_at, self.requested_at].into_iter().flatten().filter(is_before);
+    /// `signaled_at` is when the supervisor received a stop signal.
+    fn is_interrupted(self, end: &ExitKind, signaled_at: Option<Boottime>) -> bool {
+        let Some((ended_at, signaled_at)) = self.ended_at.zip(signaled_at) else { return false };
         match end {
-            ExitKind::Signaled(SIGTERM | SIGINT | SIGUSR2) => requests.next().is_some(),
+            _ if signaled_at.ms_since(ended_at) > SKEW_MS => false,
+            ExitKind::Signaled(SIGTERM | SIGINT | SIGUSR2) => true,
             ExitKind::Exited(_) | ExitKind::Signaled(_) => {
-                self.handled_term != Some(false) && requests.any(|at| ended_at.ms_since(at) <= WINDOW_MS)
+                self.handled_term != Some(false) && ended_at.ms_since(signaled_at) <= WINDOW_MS
             }
             ExitKind::Refused { .. } | ExitKind::Lost => false,
         }
     }
 
-    /// Returns how long to wait for the node to receive the same signal. The wait is short, and applies only to
+    /// Returns how long to wait for the supervisor to receive the same signal. The wait is short, and applies only to
     /// commands that may have been signaled.
     fn signal_wait(self, end: &ExitKind, wall_ms: u64) -> Duration {
         Duration::from_millis(match end {
@@ -83,43 +82,19 @@ pub fn handles_term(pid: i32) -> Option<bool> {
     Some((set("SigCgt:")? | set("SigIgn:")?) & (1 << (SIGTERM - 1)) != 0)
 }
 
-/// Records when this process receives a stop signal, and notifies the supervisor. Other code handles the shutdown
-/// itself.
-pub(super) async fn watch_stop_signals(shared: Arc<RunnerInner>) {
-    let signals =
-        (signal(SignalKind::terminate()), signal(SignalKind::interrupt()), signal(SignalKind::user_defined2()));
-    let (Ok(mut terminate), Ok(mut interrupt), Ok(mut time_is_over)) = signals else {
-        tracing::warn!(
-            "cannot listen for stop signals; commands that a shutdown terminates will be recorded as failed"
-        );
-        return;
-    };
-
-    loop {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = interrupt.recv() => {}
-            _ = time_is_over.recv() => {}
-            () = shared.shutdown.cancelled() => return,
-        }
-        shared.stop_requested_at.send_replace(Some(Boottime::now()));
-        shared.outbox.send(&ToSupervisor::StopRequested);
-    }
-}
-
 /// Sets the reason of an end to `interrupted` if a signal to all processes caused it.
 pub(super) async fn attribute_to_shutdown(shared: &RunnerInner, ended: ExitReport) -> ExitReport {
     if ended.stopped.is_some() {
         return ended;
     }
     let signal_wait = ended.signal_evidence.signal_wait(&ended.end, ended.wall_ms);
-    let mut stop_request = shared.stop_requested_at.subscribe();
-    if !signal_wait.is_zero() && ended.signal_evidence.requested_at.is_none() {
+    let mut signal = shared.signaled_at.subscribe();
+    if !signal_wait.is_zero() {
         // Most of the time no signal comes.
-        drop(tokio::time::timeout(signal_wait, stop_request.wait_for(Option::is_some)).await);
+        drop(tokio::time::timeout(signal_wait, signal.wait_for(Option::is_some)).await);
     }
-    let requested_at = *stop_request.borrow();
-    let stopped = ended.signal_evidence.is_interrupted(&ended.end, requested_at).then_some(FailureReason::Interrupted);
+    let signaled_at = *signal.borrow();
+    let stopped = ended.signal_evidence.is_interrupted(&ended.end, signaled_at).then_some(FailureReason::Interrupted);
     ExitReport { stopped, ..ended }
 }
 
@@ -132,29 +107,27 @@ mod tests {
         let at = |ms: u64| Some(Boottime::from_ms(ms));
         let term = || ExitKind::Signaled(SIGTERM);
 
-        for (end, handled_term, node, supervisor, is_interrupted) in [
-            (term(), Some(false), None, None, false),
-            (term(), Some(false), at(9_990), None, true),
-            (term(), Some(false), None, at(9_990), true),
-            (term(), Some(false), at(10_050), None, true),
-            (term(), Some(false), at(12_000), None, false),
-            (term(), Some(false), at(3_000), None, true),
-            (ExitKind::Signaled(SIGUSR2), Some(false), at(9_990), None, true),
-            (ExitKind::Signaled(SIGUSR2), Some(false), None, None, false),
-            (ExitKind::Exited(0), Some(true), at(9_990), None, true),
-            (ExitKind::Exited(0), Some(true), None, at(9_990), true),
-            (ExitKind::Exited(0), None, at(9_990), None, true),
-            (ExitKind::Exited(0), Some(false), at(9_990), None, false),
-            (ExitKind::Exited(0), Some(true), at(8_000), None, false),
-            (ExitKind::Exited(3), Some(true), at(9_100), None, true),
-            (ExitKind::Signaled(11), Some(false), at(9_990), None, false),
-            (ExitKind::Lost, None, at(9_990), None, false),
+        for (end, handled_term, signaled_at, is_interrupted) in [
+            (term(), Some(false), None, false),
+            (term(), Some(false), at(9_990), true),
+            (term(), Some(false), at(10_050), true),
+            (term(), Some(false), at(12_000), false),
+            (term(), Some(false), at(3_000), true),
+            (ExitKind::Signaled(SIGUSR2), Some(false), at(9_990), true),
+            (ExitKind::Signaled(SIGUSR2), Some(false), None, false),
+            (ExitKind::Exited(0), Some(true), at(9_990), true),
+            (ExitKind::Exited(0), None, at(9_990), true),
+            (ExitKind::Exited(0), Some(false), at(9_990), false),
+            (ExitKind::Exited(0), Some(true), at(8_000), false),
+            (ExitKind::Exited(3), Some(true), at(9_100), true),
+            (ExitKind::Signaled(11), Some(false), at(9_990), false),
+            (ExitKind::Lost, None, at(9_990), false),
         ] {
-            let signal_evidence = SignalEvidence { ended_at: at(10_000), requested_at: supervisor, handled_term };
+            let signal_evidence = SignalEvidence { ended_at: at(10_000), handled_term };
             assert_eq!(
-                signal_evidence.is_interrupted(&end, node),
+                signal_evidence.is_interrupted(&end, signaled_at),
                 is_interrupted,
-                "{end:?} {signal_evidence:?}, node stopped at {node:?}"
+                "{end:?} {signal_evidence:?}, signaled at {signaled_at:?}"
             );
         }
     }

@@ -239,7 +239,7 @@ impl TaskState {
 
     pub fn deliver(&self, message: FromSupervisor) {
         match message {
-            FromSupervisor::Pong { .. } => {}
+            FromSupervisor::Pong { .. } | FromSupervisor::Signaled { .. } => {}
             FromSupervisor::Started { pid, .. } => {
                 self.state().pid = Some(pid);
                 self.started.notify_one();

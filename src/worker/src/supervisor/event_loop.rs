@@ -74,8 +74,6 @@ pub struct EventLoop {
     pub next_kill_at: Boottime,
     /// When the supervisor gives up on trees that outlive the node, and kills the cgroup.
     cgroup_kill_at: Boottime,
-    /// When this process or the node last received a stop signal.
-    pub stop_requested_at: Option<Boottime>,
     /// The kernel's count of out-of-memory kills at the last read.
     pub oom_kills: u64,
 }
@@ -113,7 +111,6 @@ impl EventLoop {
             next_scan_at: Boottime::ZERO,
             next_kill_at: Boottime::ZERO,
             cgroup_kill_at: Boottime::NEVER,
-            stop_requested_at: None,
             oom_kills: oom_kills(),
         })
     }
@@ -173,7 +170,7 @@ impl EventLoop {
     pub fn collect_exits(&mut self) {
         while let Ok(Some(signal)) = self.child_signal.read_signal() {
             if signal.ssi_signo != Signal::SIGCHLD as u32 {
-                self.stop_requested_at = Some(Boottime::now());
+                self.node.send(&FromSupervisor::Signaled { at: Boottime::now() });
             }
         }
         self.reap();
@@ -216,7 +213,6 @@ impl EventLoop {
                 }
             }
             ToSupervisor::Tail { lease } => self.send_tail(lease),
-            ToSupervisor::StopRequested => self.stop_requested_at = Some(Boottime::now()),
             ToSupervisor::Ping => {
                 self.node.send(&FromSupervisor::Pong { alive_serial: self.alive_serial });
             }
@@ -298,7 +294,6 @@ impl EventLoop {
     /// Sends the report for a job whose process tree is gone, including the output that remained in the pipes.
     pub fn finish(&mut self, lease: u64) {
         let Some(mut job) = self.jobs.remove(&lease) else { return };
-        job.signal_evidence.requested_at = self.stop_requested_at;
 
         let directives = job.drain(&mut self.poller, &mut self.outputs);
         self.send_lines(lease, directives);

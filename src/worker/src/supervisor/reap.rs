@@ -93,7 +93,7 @@ impl EventLoop {
     }
 
     /// Records whether the command handled TERM. Call this before the process is reaped. The check runs for every
-    /// command, because the node can learn of a stop signal between the command's exit and its report.
+    /// command, because a stop signal can arrive between the command's exit and its report.
     fn record_signal_evidence(&mut self, pid: i32, lease: u64) {
         if let Some(job) = self.jobs.get_mut(&lease) {
             job.signal_evidence.handled_term = handles_term(pid);

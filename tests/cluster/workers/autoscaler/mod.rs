@@ -22,8 +22,9 @@ fn local(cluster: &Cluster, name: &str) -> Process {
     Process::start(cluster, name, &["runners", "--via", "local", "-q", "etl", "--max", "2", "--every", "1s"])
 }
 
+/// A stopping worker does not wait for jobs with such a long grace period.
 fn jobs(shell: &str, count: usize) -> Vec<Value> {
-    vec![json!({"queue": "etl", "shell": shell}); count]
+    vec![json!({"queue": "etl", "shell": shell, "grace_s": 60}); count]
 }
 
 #[test]

@@ -13,9 +13,9 @@
 //! cluster stores them. The worker uses the same [`LeaseHolder`](raftq_worker::leases::LeaseHolder) as a node's own
 //! pool.
 //!
-//! On SIGTERM, SIGHUP or Ctrl-C, the worker stops its commands, each within its grace period, and releases their jobs.
-//! A second signal kills the commands immediately. If no node responds, the worker waits only briefly, and the cluster
-//! recovers the jobs when the leases expire.
+//! On SIGTERM or SIGHUP, the worker lets its commands finish for `--grace`. After that, or on Ctrl-C, it stops them, each
+//! within its own grace period, and releases their jobs. If no node responds, the worker waits only briefly, and the
+//! cluster recovers the jobs when the leases expire.
 
 mod idle_exit_warning;
 mod members;
@@ -91,6 +91,17 @@ pub struct WorkerArgs {
     /// Extend --max-time if the Slurm or LSF allocation is extended
     #[arg(help_heading = "Lifetime", long, requires = "max_time")]
     extend_with_allocation: bool,
+    /// Time that running commands have to finish after SIGTERM. Use 15s less than the stop timeout of the pod or
+    /// container. A job whose own grace period exceeds 5s is interrupted that much earlier
+    #[arg(
+        help_heading = "Lifetime",
+        long,
+        value_name = "TIME",
+        default_value = "5s",
+        value_parser = units::parse_duration,
+        overrides_with = "grace"
+    )]
+    grace: Duration,
     /// Exit when there are no jobs to run
     #[arg(help_heading = "Lifetime", long)]
     exit_when_idle: bool,
@@ -151,6 +162,7 @@ impl WorkerArgs {
             max_time: self.max_time,
             allocation: None,
             extend_with_allocation: self.extend_with_allocation,
+            grace: self.grace,
             exit_when_idle: self.exit_when_idle,
             idle_time: self.idle_time,
             lease: self.lease,

@@ -111,7 +111,7 @@ fn start(launch: &WorkerTemplate, size: WorkerSize, gpus: &[String]) -> Result<(
     command.spawn().map(drop).map_err(spawn_error)
 }
 
-/// Sends SIGTERM to all workers, which stop and release their jobs. Returns the number of workers.
+/// Sends SIGTERM to all workers, which finish or release their jobs. Returns the number of workers.
 pub fn stop(launch: &WorkerTemplate) -> usize {
     let workers = list_workers(launch);
     for worker in &workers {
