@@ -42,8 +42,8 @@ const MACHINE_VARIABLES: [&str; 8] = [
 ];
 /// The prefixes of the variables that describe a Slurm or LSF allocation.
 const ALLOCATION_PREFIXES: [&str; 3] = ["SLURM_", "SLURMD_", "LSB_"];
-/// `raftq runners` submits workers as an array. A script would mistake the worker's index for its own index.
-const ARRAY_INDEX_PREFIX: &str = "SLURM_ARRAY_TASK_";
+/// `raftq runners` submits workers as an array. A script would mistake the worker's array and index for its own.
+const ARRAY_PREFIX: &str = "SLURM_ARRAY_";
 /// An allocation variable whose name contains one of these strings might hold a credential.
 const CREDENTIAL_MARKERS: [&str; 11] =
     ["AUTH", "COOKIE", "CRED", "JWT", "KEY", "KRB", "MUNGE", "PASS", "SECRET", "SPANK", "TOKEN"];
@@ -152,7 +152,7 @@ fn base_variables(own: &Variables) -> Variables {
 
 fn is_machine_specific(name: &str) -> bool {
     let describes_allocation = ALLOCATION_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
-        && !name.starts_with(ARRAY_INDEX_PREFIX)
+        && !name.starts_with(ARRAY_PREFIX)
         && !CREDENTIAL_MARKERS.iter().any(|marker| name.contains(marker));
     describes_allocation || MACHINE_VARIABLES.contains(&name) || DEVICE_LISTS.contains(&name)
 }

@@ -40,6 +40,11 @@ pub fn describe_share(variables: &mut BTreeMap<String, String>, assignment: &Res
     variables.entry("OMP_NUM_THREADS".to_owned()).or_insert_with(|| cores.to_string());
     variables.remove(TASK_RESOURCES);
 
+    let worker_cores = CORE_COUNTS[..2].iter().find_map(|name| variables.get(*name)?.parse::<u64>().ok());
+    if worker_cores.is_some_and(|worker_cores| cores < worker_cores) {
+        limit_job_steps(variables, cores, assignment.requested_ram_mb());
+    }
+
     let amounts = [
         (&CORE_COUNTS[..], Some(cores)),
         (&TASK_COUNTS[..], Some(1)),
@@ -53,5 +58,20 @@ pub fn describe_share(variables: &mut BTreeMap<String, String>, assignment: &Res
                 *value = amount.to_string();
             }
         }
+    }
+}
+
+/// Makes `srun` take only the job's share. By default, each step takes all cores and memory, so the others wait.
+/// Rejected alternative: `SLURM_OVERLAP`, with which Slurm no longer keeps the steps on separate cores.
+fn limit_job_steps(variables: &mut BTreeMap<String, String>, cores: u64, ram_mb: Option<u64>) {
+    // The `srun` of Slurm 22.05 ignores `SLURM_CPUS_PER_TASK`, and starts as many tasks as fit unless told otherwise.
+    for (name, amount) in [("SLURM_EXACT", 1), ("SRUN_CPUS_PER_TASK", cores), ("SLURM_NTASKS", 1)] {
+        variables.insert(name.to_owned(), amount.to_string());
+    }
+
+    // With 0, a step can use all of the allocation's memory, but reserves none.
+    let memory = ["SLURM_MEM_PER_NODE", "SLURM_MEM_PER_CPU", "SLURM_MEM_PER_GPU"].map(|name| variables.remove(name));
+    if memory.iter().any(Option::is_some) {
+        variables.insert("SLURM_MEM_PER_NODE".to_owned(), ram_mb.unwrap_or(0).to_string());
     }
 }
