@@ -6,6 +6,7 @@ use raftq_api::spec::exec_args::format_command_line;
 use raftq_types::resources::{GPU, ResourceRequests, Supplies, Supply, format_milli};
 
 use super::{allocation_time::worker_lifetime_s, setup, shape::WorkerShape, size::WorkerSize};
+use crate::remote::SLOTS_MAX;
 
 /// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;
@@ -133,7 +134,12 @@ impl WorkerTemplate {
             words.extend(file.iter().flat_map(|file| [flag.to_owned(), file.display().to_string()]));
         }
 
-        for (flag, amount) in [("--slots", size.slots), ("--cores", size.cores), ("--ram", size.ram_mb)] {
+        // After its large job, a worker runs as many small jobs as it has room for.
+        let slots = if size.shape.is_none() { size.cores.min(SLOTS_MAX.into()).max(size.slots) } else { size.slots };
+        if slots > size.slots {
+            words.push("--reserve-default-share".to_owned());
+        }
+        for (flag, amount) in [("--slots", slots), ("--cores", size.cores), ("--ram", size.ram_mb)] {
             words.extend([flag.to_owned(), amount.to_string()]);
         }
         // Otherwise, the job that the worker was started for would keep waiting, and cause more workers of its size.
@@ -207,7 +213,7 @@ mod tests {
         let size = "c2m4096t60".parse().unwrap();
 
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
-                        --slots 1 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --extend-with-allocation --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
+                        --reserve-default-share --slots 2 --cores 2 --ram 4096 --start-with-largest --max-time 5400s --extend-with-allocation --exit-when-idle --idle-time 30s --name \"raftq-12ab-c2m4096t60-$ID\"\n";
         assert_eq!(launch.script(size, 5520, "$ID"), expected);
 
         for (name, expected) in [

@@ -33,6 +33,7 @@ mod size;
 mod state;
 mod status;
 
+pub(crate) use backend::own_memory_limit;
 pub use backend::{AllocationTime, Backend, BackendKind};
 pub use controller::{Autoscaler, AutoscalerConfig};
 pub use launch::WorkerTemplate;

@@ -3,6 +3,8 @@
 //! The last occurrence of an option wins, so a user's `--gres` would replace the GPU count of every worker. The options
 //! for GPUs and partitions are therefore extracted here, and the backends combine them with the worker's size.
 
+const SLURM_MEMORY_OPTIONS: [&str; 3] = ["--mem", "--mem-per-cpu", "--mem-per-gpu"];
+
 /// The batch options of one worker size.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct BatchOptions {
@@ -17,6 +19,10 @@ pub struct BatchOptions {
     pub related_settings: Vec<String>,
     /// The time limit that an option in `others` sets.
     pub time_s: Option<u64>,
+    /// Whether an option in `others` requests memory. Slurm accepts only one of its three options for that.
+    pub sets_ram: bool,
+    /// The value of `--mem-per-cpu`.
+    pub ram_per_core_mb: Option<u64>,
     /// The options that are passed on unchanged.
     pub others: Vec<String>,
 }
@@ -40,6 +46,12 @@ impl BatchOptions {
 
         if let Some(time) = take_option(&mut words.clone(), &["--time", "-t"]) {
             self.time_s = parse_slurm_time(&time);
+        }
+        if take_option(&mut words.clone(), &SLURM_MEMORY_OPTIONS).is_some() {
+            take_option(&mut self.others, &SLURM_MEMORY_OPTIONS);
+            self.sets_ram = true;
+            let per_core = take_option(&mut words.clone(), &["--mem-per-cpu"]);
+            self.ram_per_core_mb = per_core.as_deref().and_then(parse_slurm_megabytes);
         }
         self.others.extend(words);
     }
@@ -83,6 +95,11 @@ impl BatchOptions {
         if gpus > 0 { gpus } else { self.unconditional_gpus }
     }
 
+    /// Returns the number of cores to request. If memory comes with the cores, a worker can need more than its jobs use.
+    pub fn cores_to_request(&self, cores: u64, ram_mb: u64) -> u64 {
+        self.ram_per_core_mb.map_or(cores, |per_core_mb| cores.max(ram_mb.div_ceil(per_core_mb)))
+    }
+
     fn set_partition_argument(&mut self, argument: Option<String>) {
         if let Some(argument) = argument {
             self.partitions = argument.split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_owned).collect();
@@ -115,6 +132,14 @@ fn parse_slurm_time(text: &str) -> Option<u64> {
     };
     let time_s: u64 = numbers.iter().zip(units).map(|(number, unit)| u64::from(*number) * unit).sum();
     (time_s > 0).then(|| time_s.next_multiple_of(60))
+}
+
+/// Reads `N[K|M|G|T][B]`. 0 means all memory.
+fn parse_slurm_megabytes(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let power = "KMGT".find(unit.chars().next().unwrap_or('M').to_ascii_uppercase())?;
+    let kilobytes = number.parse::<u64>().ok()?.checked_mul(1 << (10 * power))?;
+    Some(kilobytes.div_ceil(1024)).filter(|megabytes| *megabytes > 0)
 }
 
 /// Reads `[H:]M[/HOST]`.
@@ -193,6 +218,20 @@ mod tests {
         }
         assert_eq!(parse(BatchOptions::add_lsf, "-W 1:30/hostA").time_s, Some(5400));
         assert_eq!(parse(BatchOptions::add_lsf, "-We 10").time_s, None);
+    }
+
+    #[test]
+    fn memory_per_core_adds_cores_and_yields_to_a_later_memory_option() {
+        for (line, cores) in
+            [("--mem-per-cpu=2G", 3), ("--mem-per-cpu 1000", 5), ("--mem-per-cpu=0", 1), ("--mem=1G", 1)]
+        {
+            assert_eq!(parse(BatchOptions::add_slurm, line).cores_to_request(1, 5000), cores, "{line}");
+        }
+
+        let mut options = parse(BatchOptions::add_slurm, "--mem-per-cpu=2G");
+        options.add_slurm(&["--mem=0".to_owned()]);
+        assert_eq!(options.others, ["--mem=0"]);
+        assert_eq!(options.ram_per_core_mb, None);
     }
 
     #[test]

@@ -277,7 +277,7 @@ mod tests {
     fn pack_without_shapes_orders_a_worker_per_job_in_priority_order() {
         assert_eq!(
             pack(&[], &[jobs(1, 2, 0), jobs(2, 0, 0), jobs(4, 1, 0), jobs(8, 2, 0)]),
-            ["9 c2m1024t0", "6 c1m1024t0"]
+            ["9 c2m2048t0", "6 c1m1024t0"]
         );
         assert_eq!(pack(&[], &[timed(3, 10), jobs(2, 1, 4000)]), ["3 c1m1024t30", "2 c1m1024t0g4"]);
     }
@@ -293,7 +293,7 @@ mod tests {
     fn pack_fractions_shares_each_gpu() {
         assert_eq!(pack(&[], &[jobs(8, 1, 250)]), ["2 c4m4096t0g1s4"]);
         assert_eq!(pack(&[], &[jobs(1, 1, 250)]), ["1 c1m1024t0g1"]);
-        assert_eq!(pack(&[], &[jobs(4, 32, 250)]), ["2 c64m2048t0g1s2"], "four jobs exceed the machine");
+        assert_eq!(pack(&[], &[jobs(4, 32, 250)]), ["2 c64m65536t0g1s2"], "four jobs exceed the machine");
         assert_eq!(pack_with(&[], &["c4m4096t0g1s4"], &[jobs(2, 1, 250)]), ["1 c4m4096t0g1s4"]);
         assert_eq!(pack(&[shape(16, 2)], &[jobs(5, 1, 600)]), ["3 c16m16384t0g2s16"], "no job spans devices");
     }
@@ -311,7 +311,7 @@ mod tests {
         assert_eq!(pack(&shapes, &[jobs(2, 8, 0)]), ["2 c8m8192t0s8"]);
         assert_eq!(pack(&shapes, &[jobs(2, 9, 0)]), ["1 c32m32768t0s32"]);
         assert_eq!(pack(&shapes, &[jobs(1, 100, 0), jobs(1, 1, 0)]), ["1 c128m131072t0s128", "1 c8m8192t0s8"]);
-        assert_eq!(pack(&shapes[1..], &[jobs(2, 33, 0)]), ["2 c33m1024t0"]);
+        assert_eq!(pack(&shapes[1..], &[jobs(2, 33, 0)]), ["2 c33m33792t0"]);
     }
 
     #[test]

@@ -4,8 +4,9 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{
     allocation_time::{TIME_OVERHEAD_S, job_time_s},
-    size::WorkerSize,
+    size::{UNSPECIFIED_RAM_MB, WorkerSize},
 };
+use crate::sys::capacity::DEFAULT_SHARE_RAM_MB;
 
 /// A Slurm partition, an LSF queue, or the local machine. A heterogeneous partition has one value per machine type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub struct AllocationRequest {
     pub default_time_s: u64,
     /// The time limit in the user's batch options, which overrides every other value.
     pub fixed_time_s: Option<u64>,
+    /// The memory that the user's batch options give each core.
+    pub ram_per_core_mb: Option<u64>,
 }
 
 /// The memory overhead of the worker's processes, in addition to the job.
@@ -79,14 +82,19 @@ pub fn choose(partitions: &[Partition], size: WorkerSize, request: &AllocationRe
     })
 }
 
-/// Rounds an exact size up to whole gigabytes and half hours, but only as far as its best partition allows. The memory
-/// of a shape stays as the user wrote it.
+/// Rounds an exact size up to whole gigabytes and half hours, but only as far as its best partition allows. Without a
+/// request, each core gets a gigabyte. The memory of a shape stays as the user wrote it.
 pub fn round_up(partitions: &[Partition], exact: WorkerSize, request: &AllocationRequest) -> WorkerSize {
     let mut rounded = exact;
     let best = best_partition(partitions, exact, request);
     if exact.shape.is_none() {
         let most_mb = best.and_then(|best| best.ram_mb).map_or(u64::MAX, |ram_mb| ram_mb - WORKER_RAM_MB);
-        rounded.ram_mb = exact.ram_mb.next_multiple_of(RAM_STEP_MB).min(most_mb);
+        let wanted_mb = match (request.ram_per_core_mb, exact.ram_mb) {
+            (Some(per_core_mb), ram_mb) => exact.cores.max(ram_mb.div_ceil(per_core_mb)).saturating_mul(per_core_mb),
+            (None, UNSPECIFIED_RAM_MB) => exact.cores.saturating_mul(DEFAULT_SHARE_RAM_MB),
+            (None, ram_mb) => ram_mb.next_multiple_of(RAM_STEP_MB),
+        };
+        rounded.ram_mb = wanted_mb.min(most_mb);
     }
     if let Some(best) = best {
         // A worker's name has its time in minutes.

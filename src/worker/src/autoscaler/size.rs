@@ -5,6 +5,9 @@ use std::{fmt, str::FromStr};
 use raftq_api::NeedsSpec;
 use raftq_types::resources::{GPU, ResourceRequests, UNIT_MILLI};
 
+/// The memory in the size of a job that requests none.
+pub const UNSPECIFIED_RAM_MB: u64 = 1;
+
 /// The resources that a worker offers to its jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct WorkerSize {
@@ -25,7 +28,7 @@ impl WorkerSize {
         let gpus = resources.get(GPU).map_or(0, |milli| milli.div_ceil(UNIT_MILLI));
         let cores = needs.cores.milli.div_ceil(1000).max(1);
         let time_s = needs.time_s.next_multiple_of(60);
-        Self { cores, ram_mb: needs.ram_mb.max(1), time_s, gpus, slots: 1, shape: None }
+        Self { cores, ram_mb: needs.ram_mb.max(UNSPECIFIED_RAM_MB), time_s, gpus, slots: 1, shape: None }
     }
 
     /// Returns the size for this many jobs of this size that share their GPU.

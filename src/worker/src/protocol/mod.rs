@@ -84,9 +84,19 @@ pub struct StartRequest {
     /// The job's memory request. When the machine runs low on memory, the command that exceeds its request the most is
     /// killed first.
     pub needs_ram_mb: u64,
+    /// Applies to all commands together.
+    pub allocation_memory: Option<AllocationMemory>,
     pub keep_output: bool,
     /// `None` if the deadline from `Alive` applies.
     pub until: Option<Boottime>,
+}
+
+/// The memory of an allocation whose batch system polls its usage, and kills all of its processes above the limit.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct AllocationMemory {
+    pub limit_mb: u64,
+    /// Whether a shared page counts once. Otherwise, it counts for each process.
+    pub is_proportional: bool,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -98,9 +98,15 @@ impl RemoteWorker<'_> {
             None => self.capacity.with_disk(self.runner.free_disk_mb(), self.holder.table().resource_requests()),
         };
         self.disk.update(capacity.disk_mb);
-        let free_capacity = capacity.remaining_after(self.holder.table().resource_requests());
+        let requests = self.holder.table().resource_requests();
+        let free_capacity = if self.config.reserves_default_share {
+            capacity.remaining_after_default_shares(requests)
+        } else {
+            capacity.remaining_after(requests)
+        };
 
-        let may_prefetch = wait.is_zero() && self.has_connected;
+        // A prefetched job starts as soon as a slot is free, whatever the cores and memory.
+        let may_prefetch = wait.is_zero() && self.has_connected && !self.config.reserves_default_share;
         let prefetch = if may_prefetch { self.holder.prefetch_capacity(capacity.slots) } else { 0 };
         let prefetch = prefetch.min(CLAIM_MAX.saturating_sub(free_capacity.slots));
         if free_capacity.slots + prefetch == 0 || !self.accepts_jobs() {

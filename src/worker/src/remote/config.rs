@@ -26,6 +26,8 @@ pub struct RemoteWorkerConfig {
     pub largest_first: bool,
     /// Like `largest_first`, but only until the worker has received a job.
     pub start_with_largest: bool,
+    /// Whether a job without requests takes a core and a gigabyte, and not only a slot.
+    pub reserves_default_share: bool,
     /// Whether to leave jobs without GPUs to other workers.
     pub gpu_jobs_only: bool,
     /// The lifetime of the worker. The worker claims no job that needs more than the remaining time.

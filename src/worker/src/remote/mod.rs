@@ -49,7 +49,7 @@ use self::{
 };
 use crate::{
     Capacity, Runner, SupervisorHandle,
-    autoscaler::AllocationTime,
+    autoscaler::{AllocationTime, own_memory_limit},
     leases::{FinishedTasks, HolderInstruction, LeaseHolder, RejectionKind},
     resources::ResourceInventory,
 };
@@ -151,8 +151,12 @@ pub async fn run(
     context: WorkerContext<'_>,
     config: &RemoteWorkerConfig,
     resources: ResourceInventory,
-    supervisor: SupervisorHandle,
+    mut supervisor: SupervisorHandle,
 ) -> Result<(), WorkerError> {
+    match own_memory_limit().await {
+        Ok(limit) => supervisor.options.allocation_memory = limit,
+        Err(error) => context.observer.note(&format!("cannot tell whether Slurm enforces memory limits: {error}")),
+    }
     let runner = Runner::new(supervisor);
     let host = crate::host_name();
     let name = config.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
@@ -401,7 +405,7 @@ impl<'a> RemoteWorker<'a> {
         }
 
         // A free slot alone changes nothing: the offer has a slot too, and is renewed as soon as a job takes it.
-        if finished.frees_capacity {
+        if finished.frees_capacity || (self.config.reserves_default_share && !finished.leases.is_empty()) {
             self.mark_offer_stale();
         }
         if let Some(warning) = &finished.warning {

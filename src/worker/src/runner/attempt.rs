@@ -445,6 +445,7 @@ fn start_message(
         grace_ms: shared.grace_ms(task.grace_ms),
         max_ram_mb: exec.max_ram_mb,
         needs_ram_mb: task.needs_ram_mb,
+        allocation_memory: shared.options.allocation_memory,
         keep_output: task.keep_output,
         until,
     }

@@ -30,7 +30,7 @@ use super::{
     watchdog::{MISSED_PINGS_MAX, wait_until_unresponsive},
 };
 use crate::{
-    protocol::{ToSupervisor, decode, encode, failure_reason::FailureReason},
+    protocol::{AllocationMemory, ToSupervisor, decode, encode, failure_reason::FailureReason},
     supervisor::ARGUMENT,
     sys::{meminfo::MEMINFO, procfs, user::RunAsPolicy},
 };
@@ -71,6 +71,7 @@ pub struct SupervisorOptions {
     pub unanswered_max: u32,
     /// The file that reports the machine's total and available memory.
     pub meminfo: PathBuf,
+    pub allocation_memory: Option<AllocationMemory>,
     /// The umask of the commands, in octal digits. A node sets a stricter one for itself once it has started the first
     /// supervisor.
     pub umask: String,
@@ -113,6 +114,7 @@ impl SupervisorOptions {
             loss_grace_ms: 500,
             unanswered_max: MISSED_PINGS_MAX,
             meminfo: MEMINFO.into(),
+            allocation_memory: None,
             umask: own_umask().unwrap_or_default(),
             open_files: getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_OPEN_FILE_LIMIT, |(soft, _)| soft),
             users: RunAsPolicy::default(),

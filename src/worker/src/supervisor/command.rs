@@ -39,7 +39,6 @@ const LINES_MAX: usize = 256;
 /// How long to wait for a child that was killed during startup before finishing its job without it.
 const KILLED_START_WAIT_MS: u64 = 1_000;
 /// The error of a command that was killed because the machine ran short of memory.
-const LOW_MEMORY_MESSAGE: &str = "the machine ran low on memory, and this command exceeded its memory request the most";
 /// The error of a command that was stopped before `execve` completed.
 const STOPPED_DURING_START: &str =
     "stopped while starting; check that the file systems with the command's program, directory and files respond";
@@ -72,7 +71,8 @@ pub struct RunningCommand {
     pub start_status: StartStatus,
     /// When the child was killed, if it had not yet become the command.
     start_killed_at: Option<Boottime>,
-    is_killed_for_memory: bool,
+    /// Why the command was killed to free memory, if it was.
+    memory_shortage: Option<&'static str>,
     pub signal_evidence: SignalEvidence,
     stdout: OutputPipe,
     stderr: OutputPipe,
@@ -155,7 +155,7 @@ impl RunningCommand {
             leftovers: Leftovers::default(),
             start_status: child.status,
             start_killed_at: None,
-            is_killed_for_memory: false,
+            memory_shortage: None,
             signal_evidence: SignalEvidence::default(),
             stdout: OutputPipe::new(child.stdout, attempt, Stream::Stdout),
             stderr: OutputPipe::new(child.stderr, attempt, Stream::Stderr),
@@ -198,13 +198,13 @@ impl RunningCommand {
     }
 
     /// Kills the command to free memory for other commands.
-    pub fn kill_for_memory(&mut self, now: Boottime) {
-        self.is_killed_for_memory = true;
+    pub fn kill_for_memory(&mut self, cause: &'static str, now: Boottime) {
+        self.memory_shortage = Some(cause);
         self.stop(Some(FailureReason::Ram), now);
     }
 
     pub fn is_killed_for_memory(&self) -> bool {
-        self.is_killed_for_memory
+        self.memory_shortage.is_some()
     }
 
     /// Starts watching the pipes when that is due, and stops the command if its permit has expired or it has timed out.
@@ -372,7 +372,7 @@ impl RunningCommand {
 
         let stopped = self.stop.and_then(|stop| stop.reason);
         let note = match stopped {
-            Some(FailureReason::Ram) if self.is_killed_for_memory => Some(LOW_MEMORY_MESSAGE),
+            Some(FailureReason::Ram) if self.is_killed_for_memory() => self.memory_shortage,
             _ if self.start_killed_at.is_some() && end == ExitKind::Signaled(libc::SIGKILL) => {
                 Some(STOPPED_DURING_START)
             }

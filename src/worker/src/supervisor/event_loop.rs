@@ -13,7 +13,10 @@ use raftq_output::Stream;
 
 use super::{
     super::{
-        protocol::{ExitKind, ExitReport, FromSupervisor, StartRequest, ToSupervisor, failure_reason::FailureReason},
+        protocol::{
+            AllocationMemory, ExitKind, ExitReport, FromSupervisor, StartRequest, ToSupervisor,
+            failure_reason::FailureReason,
+        },
         runner::task_state::LiveTail,
         sys::{cgroup::Cgroup, memory_pressure::PressureMonitor},
     },
@@ -44,6 +47,7 @@ pub struct NodeSockets {
 pub struct EventLoop {
     pub marker: String,
     pub memory: PressureMonitor,
+    pub allocation_memory: Option<AllocationMemory>,
     pub node_deadline: NodeDeadline,
     /// The serial number of the last `Alive` message, which each `Pong` acknowledges.
     alive_serial: u64,
@@ -93,6 +97,7 @@ impl EventLoop {
         Ok(Self {
             marker,
             memory: PressureMonitor::new(meminfo),
+            allocation_memory: None,
             node_deadline: NodeDeadline { alive_until: Boottime::ZERO, loss_grace_ms },
             alive_serial: 0,
             child_settings: Rc::new(ChildSettings::new(dev_null, open_files)),
@@ -227,6 +232,7 @@ impl EventLoop {
 
     fn start(&mut self, start: StartRequest, method: SpawnMethod) {
         let lease = start.lease;
+        self.allocation_memory = start.allocation_memory;
         match self.try_start(start, method) {
             Ok(pid) => self.node.send(&FromSupervisor::Started { lease, pid }),
             Err(end) => self.node.send(&FromSupervisor::Ended(Box::new(ExitReport::without_measurements(lease, end)))),

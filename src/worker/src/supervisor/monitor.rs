@@ -11,10 +11,10 @@ use raftq_common::clock::boottime::Boottime;
 
 use super::{
     super::{
-        protocol::{ExitKind, failure_reason::FailureReason},
+        protocol::{AllocationMemory, ExitKind, failure_reason::FailureReason},
         sys::{
             process_tree::{
-                Process, all_processes, approximate_memory, descendants, group_by_lease, proportional_bytes,
+                Process, all_processes, approximate_memory, descendants, group_by_lease, process, proportional_bytes,
             },
             procfs,
         },
@@ -34,6 +34,9 @@ const SCAN_CPU_DIVISOR: u64 = 20;
 const EXCESS_BYTES_MIN: u64 = 32 << 20;
 /// The interval between rounds of KILL for a tree that survives because it forks or is blocked in the kernel.
 const KILL_RETRY_MS: u64 = 20;
+const LOW_MEMORY_MESSAGE: &str = "the machine ran low on memory, and this command exceeded its memory request the most";
+const FULL_ALLOCATION_MESSAGE: &str =
+    "the worker's Slurm allocation ran out of memory, and this command exceeded its memory request the most";
 
 /// The processes of each job, by lease.
 type ProcessTrees = HashMap<u64, Vec<Process>>;
@@ -182,22 +185,36 @@ impl EventLoop {
             }
         }
 
-        if is_under_pressure {
-            self.relieve_memory_pressure(now);
+        if self.exceeds_allocation(trees) {
+            self.kill_largest_excess(0, FULL_ALLOCATION_MESSAGE, now);
+        } else if is_under_pressure {
+            self.kill_largest_excess(EXCESS_BYTES_MIN, LOW_MEMORY_MESSAGE, now);
         }
     }
 
-    /// Kills the command that exceeds its memory request the most, before the kernel's OOM killer chooses a victim.
+    /// Whether Slurm would kill the allocation at its next poll. Rejected alternative: ask Slurm afterward. It reports
+    /// only a SIGKILL, and the worker and its other jobs would be lost too.
+    fn exceeds_allocation(&self, trees: &ProcessTrees) -> bool {
+        let Some(AllocationMemory { limit_mb, is_proportional }) = self.allocation_memory else { return false };
+        let own = [Pid::this(), Pid::parent()].into_iter().filter_map(|pid| process(pid.as_raw()));
+        let all: Vec<Process> = trees.values().flatten().cloned().chain(own).collect();
+
+        let exceeds = |bytes: u64| bytes >> 20 >= limit_mb;
+        exceeds(all.iter().map(|process| process.resident_bytes).sum())
+            && (!is_proportional || exceeds(proportional_bytes(&all)))
+    }
+
+    /// Kills the command that exceeds its memory request the most, before the kernel or Slurm chooses the victims.
     /// Only one command is killed at a time, because the amount of freed memory is known only after it exits.
-    fn relieve_memory_pressure(&mut self, now: Boottime) {
+    fn kill_largest_excess(&mut self, excess_bytes_min: u64, cause: &'static str, now: Boottime) {
         if self.jobs.values().any(RunningCommand::is_killed_for_memory) {
             return;
         }
 
         let candidates = self.jobs.values_mut().filter(|job| job.stop.is_none());
-        let victim = candidates.max_by_key(|job| job.excess_bytes());
-        if let Some(job) = victim.filter(|job| job.excess_bytes() >= EXCESS_BYTES_MIN) {
-            job.kill_for_memory(now);
+        let victim = candidates.max_by_key(|job| (job.excess_bytes(), job.peak_bytes));
+        if let Some(job) = victim.filter(|job| job.excess_bytes() >= excess_bytes_min) {
+            job.kill_for_memory(cause, now);
         }
     }
 

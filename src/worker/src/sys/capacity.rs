@@ -9,6 +9,10 @@ use raftq_types::{command::Free, job::Needs};
 
 use super::{cgroup_limits::CgroupLimits, meminfo};
 
+/// What `raftq runners` provides for a job that requests no memory.
+pub const DEFAULT_SHARE_RAM_MB: u64 = 1024;
+const DEFAULT_SHARE_CORES_MILLI: u32 = 1000;
+
 /// Slots, cores (in thousandths) and megabytes. Jobs never take more than there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Capacity {
@@ -48,6 +52,18 @@ impl Capacity {
             ram_mb: capacity.ram_mb.saturating_sub(needs.ram_mb),
             disk_mb: capacity.disk_mb.saturating_sub(needs.disk_mb),
         })
+    }
+
+    /// Like [`Self::remaining_after`], but a job without requests takes a core and a gigabyte. The cluster does not count
+    /// that when it fills a claim, so the result has at most one slot.
+    pub fn remaining_after_default_shares(self, requests: impl Iterator<Item = Needs>) -> Self {
+        let left = self.remaining_after(requests.map(|needs| Needs {
+            cores_milli: if needs.cores_milli == 0 { DEFAULT_SHARE_CORES_MILLI } else { needs.cores_milli },
+            ram_mb: if needs.ram_mb == 0 { DEFAULT_SHARE_RAM_MB } else { needs.ram_mb },
+            ..needs
+        }));
+        let has_room = left.cores_milli >= DEFAULT_SHARE_CORES_MILLI.into() && left.ram_mb >= DEFAULT_SHARE_RAM_MB;
+        Self { slots: left.slots.min(u32::from(has_room || left.slots == self.slots)), ..left }
     }
 
     /// The capacity in the form of a claim. `time_s` is how long jobs may take; `None` if there is no limit.

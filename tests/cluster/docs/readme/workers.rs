@@ -59,7 +59,7 @@ fn autoscaler_examples_submit_and_inspect_jobs() {
     let cluster = Cluster::of_one();
     // On the page, job 1 is the autoscaler's.
     run_example(&cluster, "raftq submit -q raftq-runners -- true");
-    let examples = console_blocks("docs/guides/slurm-and-lsf.md", "").into_iter().flatten();
+    let examples = console_blocks("docs/guides/slurm-and-lsf.md", "## Starting the autoscaler").into_iter().flatten();
     for Example { command, printed } in examples.filter(|example| !example.command.starts_with("raftq runners ")) {
         let output = printed_by(&cluster, &command);
         assert!(!command.starts_with("raftq submit ") || output.lines().any(|line| line == printed[0]), "{output}");

@@ -55,7 +55,7 @@ impl Lsf {
 
     fn runners(&self, cluster: &Cluster, name: &str, more: &[&str]) -> Process {
         let directory = self.directory.to_string_lossy();
-        let arguments = [&["runners", "--via", "lsf", "-q", "etl", "--every", "1s"], more].concat();
+        let arguments = [&["runners", "--via", "lsf", "--single-machine", "-q", "etl", "--every", "1s"], more].concat();
         Process::start_with(cluster, name, &[("PATH", &self.path), ("LSF_STATE", &directory)], &arguments)
     }
 }

@@ -1,8 +1,10 @@
 //! Tests of `raftq runners`, which starts workers locally, through a real Slurm, or through mock commands.
 
+mod login_machine;
 mod lsf;
 mod shapes;
 mod slurm;
+mod slurm_jobs;
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -21,7 +21,7 @@ fn start_runners(cluster: &Cluster, flags: &[&str]) -> Process {
         symlink(script, directory.join(name)).expect("the directory is writable");
     }
     let path = format!("{}:{}", directory.display(), std::env::var("PATH").expect("PATH is set"));
-    let arguments = [&["runners", "--via", "slurm", "-q", "etl", "--every", "1s"], flags].concat();
+    let arguments = [&["runners", "--via", "slurm", "--single-machine", "-q", "etl", "--every", "1s"], flags].concat();
     Process::start_with(cluster, "runners", &[("PATH", &path)], &arguments)
 }
 

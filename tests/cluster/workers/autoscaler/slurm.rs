@@ -3,7 +3,7 @@
 
 use std::{
     fs::{self, File},
-    os::unix::fs::PermissionsExt,
+    os::unix::fs::{PermissionsExt, symlink},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
     time::Duration,
@@ -22,7 +22,7 @@ const SOON: Duration = Duration::from_secs(30);
 /// The ports of the controller and the two nodes in `slurm.conf`.
 const PORTS: std::ops::RangeInclusive<u16> = 26_817..=26_819;
 
-struct Slurm {
+pub(super) struct Slurm {
     root: PathBuf,
     run: PathBuf,
     daemons: Vec<Child>,
@@ -32,10 +32,8 @@ struct Slurm {
 
 impl Slurm {
     /// Starts Slurm with a configuration that `site` can modify. An error is the reason for skipping the test.
-    fn start(directory: &Path, site: fn(String) -> String) -> Result<Self, String> {
-        if !nix::unistd::geteuid().is_root() {
-            return Err("a Slurm of its own needs root".to_owned());
-        }
+    pub(super) fn start(directory: &Path, site: fn(String) -> String) -> Result<Self, String> {
+        let root = Self::find_packages()?;
 
         let lock = File::create(std::env::temp_dir().join("raftq-test-slurm.lock")).expect("the file is writable");
         let lock = Flock::lock(lock, FlockArg::LockExclusive).expect("it can be locked");
@@ -43,14 +41,6 @@ impl Slurm {
             return Err(format!("one of the ports {PORTS:?} is taken"));
         }
 
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/dev/fetch");
-        let fetched =
-            Command::new(script).arg("slurm").env("RAFTQ_INSTALL", "no").output().map_err(|error| error.to_string())?;
-        if !fetched.status.success() {
-            return Err(String::from_utf8_lossy(&fetched.stderr).trim().to_owned());
-        }
-
-        let root = PathBuf::from(String::from_utf8_lossy(&fetched.stdout).trim());
         let mut slurm = Self { root, run: directory.join("slurm"), daemons: Vec::new(), _turn: lock };
         slurm.write_files(site);
         slurm.start_daemons();
@@ -60,12 +50,32 @@ impl Slurm {
         Ok(slurm)
     }
 
+    /// Returns the directory of the unpacked packages, or the reason for skipping the test.
+    pub(super) fn find_packages() -> Result<PathBuf, String> {
+        if !nix::unistd::geteuid().is_root() {
+            return Err("a Slurm of its own needs root".to_owned());
+        }
+
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/dev/fetch");
+        let fetched =
+            Command::new(script).arg("slurm").env("RAFTQ_INSTALL", "no").output().map_err(|error| error.to_string())?;
+        if !fetched.status.success() {
+            return Err(String::from_utf8_lossy(&fetched.stderr).trim().to_owned());
+        }
+        Ok(PathBuf::from(String::from_utf8_lossy(&fetched.stdout).trim()))
+    }
+
     fn write_files(&self, site: fn(String) -> String) {
         for directory in ["state", "n1", "n2"] {
             fs::create_dir_all(self.run.join(directory)).expect("a directory");
         }
-        let run = self.run.display().to_string();
+        // Slurm's plugins depend on the name under which a daemon runs.
+        for program in ["munged", "slurmctld-wlm", "slurmd-wlm", "slurmstepd-wlm"] {
+            let link = self.run.join(program.trim_end_matches("-wlm"));
+            symlink(self.root.join("usr/sbin").join(program), link).expect("the directory is writable");
+        }
 
+        let run = self.run.display().to_string();
         let root = self.root.display().to_string();
         let host = fs::read_to_string("/proc/sys/kernel/hostname").expect("the file is readable");
         let host = host.trim().split('.').next().expect("the first part");
@@ -91,17 +101,17 @@ impl Slurm {
         ];
         self.daemon("munged", &munge);
         eventually("munged listens", SOON, || self.run.join("munge.sock").exists().then_some(()));
-        self.daemon("slurmctld-wlm", &["-D".to_owned()]);
-        let stepd = self.root.join("usr/sbin/slurmstepd-wlm").display().to_string();
+        self.daemon("slurmctld", &["-D".to_owned()]);
+        let stepd = self.run.join("slurmstepd").display().to_string();
         for node in ["n1", "n2"] {
-            self.daemon("slurmd-wlm", &["-D", "-N", node, "-d", &stepd].map(str::to_owned));
+            self.daemon("slurmd", &["-D", "-N", node, "-d", &stepd].map(str::to_owned));
         }
     }
 
     fn daemon(&mut self, name: &str, arguments: &[String]) {
         let log =
             File::create(self.run.join(format!("{name}-{}.out", self.daemons.len()))).expect("the file is writable");
-        let child = Command::new(self.root.join("usr/sbin").join(name))
+        let child = Command::new(self.run.join(name))
             .args(arguments)
             .envs(self.environment())
             .stdin(Stdio::null())
@@ -119,16 +129,18 @@ impl Slurm {
         [("LD_LIBRARY_PATH", libraries), ("PATH", path), ("SLURM_CONF", configuration)]
     }
 
-    fn output(&self, program: &str, arguments: &[&str]) -> String {
+    pub(super) fn output(&self, program: &str, arguments: &[&str]) -> String {
         let program = self.root.join("usr/bin").join(program);
         let output = Command::new(program).args(arguments).envs(self.environment()).output().expect("it can be run");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
     /// Starts `raftq runners` with the environment of this Slurm installation.
-    fn runners(&self, cluster: &Cluster, variables: &[(&str, &str)], more: &[&str]) -> Process {
+    pub(super) fn runners(&self, cluster: &Cluster, variables: &[(&str, &str)], more: &[&str]) -> Process {
         let log = cluster.directory().join("workers.log").display().to_string();
-        let arguments = [&["runners", "--via", "slurm", "-q", "etl", "--every", "1s", "--log", &log], more].concat();
+        let arguments =
+            [&["runners", "--via", "slurm", "--single-machine", "-q", "etl", "--every", "1s", "--log", &log], more]
+                .concat();
         let environment = self.environment();
         let environment = environment.iter().map(|(name, value)| (*name, value.as_str()));
         let environment: Vec<(&str, &str)> = environment.chain(variables.iter().copied()).collect();
@@ -266,7 +278,8 @@ fn allocation_on_slurm_runs_jobs_by_priority_and_turn() {
         assert_eq!(Process::output(&cluster, &["queue", "set", "etl", "--fair"]).0, Some(0));
         let submit = |tenant: &str, cores: u64, priority: i64| {
             let shell = format!("echo {tenant} >> order; until test -e go; do sleep 0.05; done");
-            let needs = json!({"cores": cores});
+            // The memory makes the jobs run one at a time.
+            let needs = json!({"cores": cores, "ram_mb": 1024});
             let directory = cluster.directory();
             session.submit(&json!({"queue": "etl", "shell": shell, "cwd": directory, "tenant": tenant, "needs": needs, "priority": priority}))
         };

@@ -1,5 +1,6 @@
 //! `raftq runners`: starts workers through a workload manager, scaled to the available work.
 
+mod placement;
 mod shape;
 
 use std::{path::PathBuf, time::Duration};
@@ -78,6 +79,10 @@ pub struct RunnersArgs {
     /// Additional variable that commands inherit from their worker. Can be repeated [default: none]
     #[arg(long, value_name = "NAME", value_delimiter = ',', value_parser = parse_variable_name)]
     pass_env: Vec<String>,
+    /// The workload manager runs all workers on this machine. Allows loopback addresses, and queues that the built-in
+    /// pool also serves
+    #[arg(long)]
+    single_machine: bool,
     /// Additional options for sbatch or bsub
     #[arg(last = true, value_name = "OPTION")]
     options: Vec<String>,
@@ -100,7 +105,12 @@ pub async fn run(context: &CliContext, args: RunnersArgs) -> CliResult {
     context.client.learn_members(context.deadline()).await;
     context.client.confirm_members(tokio::time::Instant::now() + raftq_client::ATTEMPT_DEFAULT).await;
 
-    let template = worker_template(context, &args)?;
+    let mut template = worker_template(context, &args)?;
+    if via != BackendKind::Local && !args.single_machine {
+        template.servers = placement::reachable_servers(&template.servers)?;
+        placement::check_pool(context, &args.queue).await?;
+    }
+
     let autoscaler = Autoscaler::new(context.client.clone(), via, template, autoscaler_config(&args), &report).await?;
     systemd::notify("READY=1");
     tokio::select! {

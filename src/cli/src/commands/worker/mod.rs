@@ -84,6 +84,9 @@ pub struct WorkerArgs {
     /// Claim the largest job that fits as the first job, and later jobs in the usual order
     #[arg(help_heading = "Capacity", long)]
     start_with_largest: bool,
+    /// Reserve one core for a job that requests none, and 1 GB for a job that requests no memory. For `raftq runners`
+    #[arg(long, hide = true)]
+    reserve_default_share: bool,
     /// Exit after this time. The worker skips jobs whose estimate exceeds the remaining time, and requeues running jobs
     /// on exit [default: until shortly before a Slurm or LSF allocation expires, or unlimited]
     #[arg(help_heading = "Lifetime", long, value_name = "TIME", value_parser = units::parse_duration)]
@@ -158,6 +161,7 @@ impl WorkerArgs {
             disk_mb: self.disk,
             largest_first: self.largest_first,
             start_with_largest: self.start_with_largest,
+            reserves_default_share: self.reserve_default_share,
             gpu_jobs_only: self.gpu_jobs_only,
             max_time: self.max_time,
             allocation: None,

@@ -7,6 +7,7 @@ mod slurm;
 
 use std::{fmt, time::Duration};
 
+pub(crate) use self::slurm::own_memory_limit;
 use super::{
     allocation_time::worker_lifetime_s,
     backend::exec::BackendError,
@@ -143,6 +144,7 @@ impl Backend {
             partitions: options.partitions,
             gpu_model: options.gpu_model,
             fixed_time_s: options.time_s,
+            ram_per_core_mb: options.ram_per_core_mb,
             default_time_s: self.launch.shape(size).and_then(|shape| shape.time_s).unwrap_or(default_time.as_secs()),
         }
     }

@@ -1,16 +1,19 @@
-//! Slurm: `sinfo`, `squeue`, `sbatch`, `scancel`.
+//! Slurm: `sinfo`, `squeue`, `sbatch`, `scancel`, `scontrol`.
 
 use std::{collections::BTreeMap, env, iter};
 
 use raftq_common::clock::Clock;
 
 use super::exec::{BackendError, run};
-use crate::autoscaler::{
-    allocation_time::has_room_for_warning,
-    launch::{BatchJob, BatchJobState, Obstacle, WorkerTemplate},
-    options::BatchOptions,
-    partition::{Allocation, Partition},
-    size::WorkerSize,
+use crate::{
+    autoscaler::{
+        allocation_time::has_room_for_warning,
+        launch::{BatchJob, BatchJobState, Obstacle, WorkerTemplate},
+        options::BatchOptions,
+        partition::{Allocation, Partition},
+        size::WorkerSize,
+    },
+    protocol::AllocationMemory,
 };
 
 /// The memory that `sinfo` reports for machines whose memory is not configured.
@@ -99,6 +102,21 @@ pub async fn own_time_left_s() -> Result<Option<u64>, BackendError> {
     })
 }
 
+/// Returns the memory of this process's allocation, if Slurm kills all of its processes for exceeding that.
+pub async fn own_memory_limit() -> Result<Option<AllocationMemory>, BackendError> {
+    let number = |name: &str| env::var(name).ok()?.parse::<u64>().ok();
+    let for_cores = || number("SLURM_MEM_PER_CPU")?.checked_mul(number("SLURM_CPUS_ON_NODE")?);
+    let Some(limit_mb) = number("SLURM_MEM_PER_NODE").or_else(for_cores).filter(|limit_mb| *limit_mb > 0) else {
+        return Ok(None);
+    };
+
+    let config = run("scontrol", &["show", "config"].map(str::to_owned), "").await?.to_lowercase();
+    let parameters = config.lines().find(|line| line.starts_with("jobacctgatherparams")).unwrap_or_default();
+    let has = |name: &str| parameters.split([' ', ',']).any(|parameter| parameter == name);
+    let is_proportional = has("usepss") || has("noshare") || has("noshared");
+    Ok(has("overmemorykill").then_some(AllocationMemory { limit_mb, is_proportional }))
+}
+
 /// Queries only this user's entries, which is cheap for Slurm regardless of the queue length.
 pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, BackendError> {
     // Older Slurm installations do not support `--me`.
@@ -180,7 +198,7 @@ fn arguments(
     let Allocation { partition, ram_mb, time_s, is_ram_known } = allocation;
     let log = launch.log.as_ref().map_or("/dev/null".to_owned(), |log| log.display().to_string());
     let mut words = vec![
-        format!("--cpus-per-task={}", size.cores),
+        format!("--cpus-per-task={}", options.cores_to_request(size.cores, size.ram_mb)),
         format!("--time={}", time_s / 60),
         format!("--partition={}", options.partition_argument.as_ref().unwrap_or(partition)),
         "--open-mode=append".to_owned(),
@@ -192,7 +210,7 @@ fn arguments(
         words.push("--signal=B:USR2@60".to_owned());
     }
     // Slurm rejects any memory request if the machines' memory is not configured.
-    if *is_ram_known {
+    if *is_ram_known && !options.sets_ram {
         words.push(format!("--mem={ram_mb}M"));
     }
 
