@@ -19,6 +19,7 @@ mod client_only;
 mod commands;
 mod context;
 mod error;
+mod frequent_commands;
 mod help;
 mod job_changes;
 mod job_output;
@@ -229,6 +230,9 @@ fn run_command(mut global_args: GlobalArgs, output: Console, command: Command) -
 fn parse_words(words: &[OsString]) -> Result<Cli, clap::Error> {
     let arguments = words.get(1..).unwrap_or_default();
     period::check(words)?;
+    if let Some(cli) = frequent_commands::parse(words) {
+        return Ok(cli);
+    }
     Cli::try_parse_from(words).or_else(|error| implicit_separator::insert_separator(error, arguments))
 }
 
