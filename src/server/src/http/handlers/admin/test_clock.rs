@@ -32,6 +32,9 @@ pub async fn advance(WithBody(call, request): WithBody<AdvanceClockRequest>) -> 
         return Err(ApiError::outcome_unknown());
     };
     result?;
+    // A worker measures a time limit with its own clock, so no effect reports that the limit has passed.
+    call.http.waiters.stops.send_replace(());
+
     let clock = call.http.node.clock();
     Ok(JsonResponse::json(&AdvanceClockResponse { now: WallMs(clock.wall_ms()), skipped_ms: clock.skipped_ms() }))
 }
