@@ -4,20 +4,22 @@
 //! an ID that is not a member, so it applies the committed entries and nothing else.
 
 use std::{
-    collections::BTreeMap,
     fs::{self, File},
     path::{Path, PathBuf},
     process::Command,
+    thread,
 };
 
 use bytes::{Buf, Bytes};
 use raftq_raft::storage::{DiskIdentity, Frame, Journal, MetadataKey};
 use raftq_types::codec::{self, Format};
+use serde_json::Value;
 
 use super::{
     client::{Call, Client},
     cluster::{Cluster, SETTLE},
     node::Node,
+    rows::{StoredRows, assert_same_rows},
     wait::eventually,
 };
 
@@ -30,26 +32,48 @@ const IDENTITY_KEY: MetadataKey = MetadataKey(0);
 const COMMITTED_KEY: MetadataKey = MetadataKey(3);
 const FAMILIES: [&str; 8] = ["live", "ended", "archived", "jobs", "index", "keys", "settings", "meta"];
 
-/// Encoded rows by column family and key.
-pub type StoredRows = BTreeMap<(&'static str, Bytes), Bytes>;
+/// A running node that has applied a log.
+pub struct LogReplica(Cluster);
 
-/// Applies the first `percent` of a log's entries with `program`, or with the binary under test if `program` is `None`.
-pub fn replay_rows(archive: &Path, percent: u64, program: Option<&Path>) -> StoredRows {
-    let mut cluster = Cluster::builder().nodes(0).configure();
-    cluster.configure_new_node(OUTSIDER);
-    let node = cluster.node(OUTSIDER);
-    unpack_log(archive, node);
-    let index = adopt_log(node, percent);
+impl LogReplica {
+    /// Applies the first `percent` of a log's entries with `program`, or with the binary under test if `program` is `None`.
+    pub fn replay(archive: &Path, percent: u64, program: Option<&Path>) -> Self {
+        let mut cluster = Cluster::builder().nodes(0).configure();
+        cluster.configure_new_node(OUTSIDER);
+        let node = cluster.node(OUTSIDER);
+        unpack_log(archive, node);
+        let index = adopt_log(node, percent);
 
-    node.set_program(program);
-    node.start_with(&[]);
-    wait_for_startup(node);
-    eventually("the log is replayed", SETTLE, || (cluster.status(node)["applied"] == index).then_some(()));
+        node.set_program(program);
+        node.start_with(&[]);
+        wait_for_startup(node);
+        eventually("the log is replayed", SETTLE, || (cluster.status(node)["applied"] == index).then_some(()));
+        Self(cluster)
+    }
 
-    let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).timeout_global(Some(SETTLE)).build().into();
-    let request = agent.get(format!("http://{}/v1/cluster/backup", node.api)).header("raftq-consistency", "local");
-    let mut backup = request.call().expect("the node sends a backup").into_body();
-    parse_backup(backup.with_config().read_to_vec().expect("the backup is complete").into())
+    /// Asserts that a release and the binary under test write the same rows, and returns the replica of the latter.
+    pub fn replay_and_compare(archive: &Path, percent: u64, released_program: &Path) -> Self {
+        let [released, current] = thread::scope(|scope| {
+            [Some(released_program), None]
+                .map(|program| scope.spawn(move || Self::replay(archive, percent, program)))
+                .map(|replay| replay.join().expect("the log is replayed"))
+        });
+
+        assert_same_rows(&format!("{percent}% of {}", archive.display()), &released.rows(), &current.rows());
+        current
+    }
+
+    pub fn status(&self) -> Value {
+        self.0.status(self.0.node(OUTSIDER))
+    }
+
+    pub fn rows(&self) -> StoredRows {
+        let agent: ureq::Agent = ureq::Agent::config_builder().proxy(None).timeout_global(Some(SETTLE)).build().into();
+        let url = format!("http://{}/v1/cluster/backup", self.0.node(OUTSIDER).api);
+        let response = agent.get(url).header("raftq-consistency", "local").call();
+        let mut backup = response.expect("the node sends a backup").into_body();
+        parse_backup(backup.with_config().read_to_vec().expect("the backup is complete").into())
+    }
 }
 
 /// Returns the path of a file that `scripts/dev/record-logs` has written.

@@ -13,9 +13,9 @@
 //! [`Cli`] runs the command line. The public modules contain the helpers for one subject each. A test file imports only
 //! from the harness, so a helper moves here when a second file needs it.
 //!
-//! Except for [`supervisor`], [`log_replica`] and [`log_tail`], the harness uses only public interfaces: the binary, its
-//! files, its HTTP API and its exit codes. Every wait polls with a deadline, and ports are checked before use. A child process
-//! is killed by PID when its owner is dropped. A failed test preserves its directory and prints the end of each
+//! Except for [`supervisor`], [`log_replica`], [`log_tail`] and [`rows`], the harness uses only public interfaces: the binary,
+//! its files, its HTTP API and its exit codes. Every wait polls with a deadline, and ports are checked before use. A child
+//! process is killed by PID when its owner is dropped. A failed test preserves its directory and prints the end of each
 //! log.
 
 mod cli;
@@ -50,6 +50,7 @@ pub mod metrics;
 pub mod output;
 pub mod process_table;
 pub mod responses;
+pub mod rows;
 pub mod rust_client;
 pub mod supervisor;
 pub mod tls;
