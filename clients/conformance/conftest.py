@@ -3,12 +3,13 @@
 import os
 import tempfile
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 from local_cluster import Cluster
 
-from runner.clients import BUILDS_VARIABLE, PARTIAL_CLIENTS, Client, driver_command, find_clients
+from runner.clients import BUILDS_VARIABLE, CLIENTS_WITHOUT_WORKER, PARTIAL_CLIENTS, Client, driver_command, find_clients
 from runner.scenario import Scenario, create_cluster
 
 
@@ -96,3 +97,12 @@ def scenario(cluster: Cluster, client: Client, tmp_path: Path, note: Callable[[s
         note(f"retried {reason}")
     # Pytest shows this output if the scenario failed.
     print(*scenario.proxy.requests()[-20:], sep="\n")
+
+
+@pytest.fixture
+def worker_scenarios(cluster: Cluster, tmp_path: Path, pytestconfig: pytest.Config) -> Iterator[list[Scenario]]:
+    """A scenario for each selected worker, so that the workers can share a long wait."""
+    clients = find_clients()
+    names = [name for name in pytestconfig.getoption("--client") or clients if name not in CLIENTS_WITHOUT_WORKER]
+    with ExitStack() as stack:
+        yield [stack.enter_context(closing(Scenario(cluster, clients[name], tmp_path))) for name in names]

@@ -18,8 +18,9 @@ SUITE = Path(__file__).resolve().parents[1]
 PYTHON_SCRIPT = SUITE / "python" / SCRIPT
 PYTHON_DRIVERS = {"python": "driver.py", "asyncio": "asyncio_driver.py", "python-process": "process_driver.py"}
 CLI_DRIVERS = {"cli": "cli_driver.py", "worker": "worker_driver.py"}
+CLIENTS_WITHOUT_WORKER = ("cli", "asyncio")
 #: These clients implement only part of the driver protocol, so a scenario has to opt in.
-PARTIAL_CLIENTS = ("cli", "asyncio", "worker", "python-process")
+PARTIAL_CLIENTS = (*CLIENTS_WITHOUT_WORKER, "worker", "python-process")
 #: This variable names the directory in which the processes of one run record the drivers that they have built.
 BUILDS_VARIABLE = "RAFTQ_CONFORMANCE_BUILDS"
 

@@ -76,11 +76,16 @@ def test_rejected_renewal_signals_lost_lease_and_frees_slot(scenario: Scenario, 
     assert scenario.finished_job(scenario.enqueue())["status"] == "success"
 
 
-@every_worker
-def test_eviction_during_long_lease_signals_lost_lease(scenario: Scenario) -> None:
-    job_id = scenario.enqueue_held()
-    worker = scenario.worker()
-    worker.wait_for_event("started", job=job_id)
+def test_eviction_during_long_lease_signals_lost_lease(worker_scenarios: list[Scenario]) -> None:
+    evicted = []
+    for scenario in worker_scenarios:
+        job_id = scenario.enqueue_held()
+        worker = scenario.worker()
+        worker.wait_for_event("started", job=job_id)
+        scenario.evict_first_worker()
+        evicted.append((scenario, worker, job_id))
 
-    scenario.evict_first_worker()
-    scenario.assert_interrupted(worker, job_id, "lost")
+    # Only a renewal reveals the eviction, and that can take 20 seconds.
+    for scenario, worker, job_id in evicted:
+        print(f"waiting for {scenario.client.name}")
+        scenario.assert_interrupted(worker, job_id, "lost")
