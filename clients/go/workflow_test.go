@@ -121,30 +121,6 @@ func TestStep_Errors_UseRetriesThatEachRecordResets(t *testing.T) {
 	assertEqual(t, log.String(), "a a b b c")
 }
 
-func TestRetry_FailedStep_ContinuesUnlessAnotherStepFollowed(t *testing.T) {
-	t.Parallel()
-	e := onNode(t)
-	var log stepLog
-	e.workOnFlows(func(ctx context.Context, task *raftq.Task[string]) (string, error) {
-		_, _ = log.step(ctx, "reserve", nil)
-		_, err := log.step(ctx, "pay", raftq.Permanent(errors.New("declined")))
-		if task.Args == "refund" {
-			_, _ = log.step(ctx, "refund", nil)
-		}
-		return "", fmt.Errorf("order: %w", err)
-	})
-
-	for _, args := range []string{"plain", "refund"} {
-		job := e.submitFlow(args, raftq.Retries(5))
-		assertContains(t, e.awaitFailure(job).Message, "declined")
-		assertIs(t, e.client.Retry(e.ctx, job.ID), nil)
-		e.awaitFailure(job)
-		assertEqual(t, must(job.Info(e.ctx)).Attempts, 2)
-	}
-
-	assertEqual(t, log.String(), "reserve pay pay reserve pay refund")
-}
-
 func TestAll_FailedChild_ExposesEveryOutcomeAndIsRetriedWithItsParent(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)

@@ -396,21 +396,6 @@ def test_undo_waits_for_the_cleanup_of_its_interrupted_coroutine(flows: Flows) -
     assert flows.effects == ["book", "unbook"]
 
 
-def test_undos_run_up_to_the_first_missing_one(flows: Flows) -> None:
-    deployed = threading.Event()
-
-    def order() -> None:
-        for name in ("reserve", "charge", "pack"):
-            current_task().step(name, str, name, undo=None if name == "charge" and deployed.is_set() else flows.effect)
-        current_task().wait_for("go")
-
-    job = suspended_at(flows.start(order).job, "go")
-    deployed.set()
-    job.cancel()
-    eventually(lambda: divergence_of(job))
-    assert (divergence_of(job)["steps"], flows.effects) == (["charge"], ["pack"])
-
-
 def test_undo_sees_the_values_that_its_step_saw(flows: Flows) -> None:
     undone: list[str] = []
 

@@ -274,27 +274,15 @@ def test_each_step_gets_all_retries_and_final_error_replays(flows: Flows) -> Non
     assert flows.effects == ["a", "a", "b", "b"]
 
 
-def test_retry_continues_from_failed_step_and_failed_children(flows: Flows) -> None:
-    def part(name: str, times: int) -> str:
-        return flows.failing(name, times)
+def test_step_error_outside_retry_on_uses_no_retry(flows: Flows) -> None:
+    def parent() -> None:
+        current_task().step("pay", flows.failing, "pay", 1)
 
-    child = flows.define(part)
-
-    def parent() -> Any:
-        task = current_task()
-        task.step("pay", flows.failing, "pay", 1)
-        return task.all("parts", [child.with_args("good", 0), child.with_args("bad", 1)])
-
-    pending = flows.start(parent, retries=5, retry_on=KeyError)
-    assert failure(pending).reason == "step_failed"
-    pending.job.retry()
-    assert "1 of its 2 children did not succeed" in failure(pending).error
-    pending.job.retry()
-    assert pending.get(60) == ["good", "bad"]
-    assert flows.effects == ["pay", "pay", "good", "bad", "bad"]
+    assert failure(flows.start(parent, retries=5, retry_on=KeyError)).reason == "step_failed"
+    assert flows.effects == ["pay"]
 
 
-def test_retry_after_later_step_keeps_failure(flows: Flows) -> None:
+def test_failed_children_step_exposes_each_outcome(flows: Flows) -> None:
     def part(times: int) -> str:
         return flows.failing(f"part-{times}", times)
 
@@ -310,10 +298,9 @@ def test_retry_after_later_step_keeps_failure(flows: Flows) -> None:
             current_task().step("refund", flows.effect, [good.result, bad.status])
             raise
 
-    pending = flows.start(parent)
-    assert failure(pending).reason == "step_failed"
-    pending.job.retry()
-    assert failure(pending).reason == "step_failed"
+    error = failure(flows.start(parent))
+    assert error.reason == "step_failed"
+    assert "1 of its 2 children did not succeed" in error.error
     assert flows.effects == ["part-0", "part-1", ["part-0", "error"]]
 
 

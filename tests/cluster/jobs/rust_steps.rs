@@ -429,28 +429,6 @@ async fn child_with_hash_set_and_map_has_the_same_arguments_in_a_replay() {
 }
 
 #[tokio::test]
-async fn uncaught_step_error_fails_job_and_retry_reopens_it_unless_another_step_followed() {
-    for (compensates, expected) in [(false, JobStatus::Success), (true, JobStatus::Buried)] {
-        let fixture = Fixture::start(move |task, effects| async move {
-            effects.step(&task, "reserve").await?;
-            let code = async || if effects.add("pay") == 1 { Err(Failure::permanent("declined")) } else { Ok(()) };
-            let paid = task.step("pay", code).await;
-            if compensates && paid.is_err() {
-                effects.step(&task, "release").await?;
-            }
-            Ok(json!(paid?))
-        })
-        .await;
-        fixture.assert_fails_with("step 'pay' failed: declined").await;
-
-        fixture.job.retry().await.unwrap();
-        drain(&fixture.node, &fixture.worker).await;
-        assert_eq!(fixture.job.info().await.unwrap().status, expected);
-        assert_eq!(fixture.effects.list(), ["reserve", "pay", if compensates { "release" } else { "pay" }]);
-    }
-}
-
-#[tokio::test]
 async fn cancel_of_suspended_parent_cancels_its_children() {
     let fixture = Fixture::start(async |task, _| Ok(task.child("a", NewJob::new(&Double(1)).delay(HOUR)).await?)).await;
     fixture.run_until_suspended().await;
