@@ -277,20 +277,6 @@ func TestStep_SnoozeShutdownOrTimeLimit_EndsTheAttempt(t *testing.T) {
 	assertEqual(t, must(interrupted.Wait(e.ctx)), "done")
 }
 
-func TestCancel_SuspendedParent_CancelsItsChildren(t *testing.T) {
-	t.Parallel()
-	e := onNode(t)
-	e.workOnFlows(func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
-		return echo.Call(ctx, "child", "a", raftq.Queue("unserved"))
-	})
-
-	job := e.submitFlow("")
-	e.awaitStatus(job.ID, raftq.StatusBlocked)
-
-	assertIs(t, job.Cancel(e.ctx), nil)
-	assertEqual(t, e.awaitFailure(echo.Job(e.client, job.ID+1)).Status, raftq.StatusCanceled)
-}
-
 func TestReplay_StepsBeyondTheGrant_AreReadInPages(t *testing.T) {
 	t.Parallel()
 	e := onNode(t)

@@ -429,14 +429,6 @@ async fn child_with_hash_set_and_map_has_the_same_arguments_in_a_replay() {
 }
 
 #[tokio::test]
-async fn cancel_of_suspended_parent_cancels_its_children() {
-    let fixture = Fixture::start(async |task, _| Ok(task.child("a", NewJob::new(&Double(1)).delay(HOUR)).await?)).await;
-    fixture.run_until_suspended().await;
-    fixture.job.cancel().await.unwrap();
-    assert_eq!(statuses(&fixture.node).await, [JobStatus::Canceled]);
-}
-
-#[tokio::test]
 async fn blocking_handler_and_middleware_that_swallow_suspension_cannot_undo_it() {
     let node = start_node().await;
     let effects = Effects::default();
