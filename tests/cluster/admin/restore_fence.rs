@@ -24,7 +24,9 @@ fn backed_up_cluster() -> JoinedCluster {
 fn restore(cluster: &JoinedCluster, directory: &str, machine: u64, keys: &str) -> CliOutput {
     let node = cluster.layout.node(machine);
     let place = format!("--dir {directory} --api {} --peer {}", node.api, node.peer);
-    cluster.shell(&format!("raftq cluster init --host 127.0.0.1 --restore queue.raftq {keys} {place}")).run()
+    cluster
+        .shell(&format!("raftq cluster init --host 127.0.0.1 --restore queue.raftq --keep-tokens {keys} {place}"))
+        .run()
 }
 
 fn is_fenced(cluster: &JoinedCluster, machine: &str) -> bool {

@@ -94,7 +94,7 @@ fn restore_with_keys_from_before_rotation_warns() {
     cluster.kill("m1");
 
     for (machine, keys, warns) in [(2, "old.json", true), (3, "m1/data/pki/keyring.json", false)] {
-        let flags = format!("--restore backup --keys {keys} {}", cluster.node_flags(machine));
+        let flags = format!("--restore backup --keep-tokens --keys {keys} {}", cluster.node_flags(machine));
         let restored = cluster.shell(&format!("raftq cluster init --host 127.0.0.1 {flags}")).run_ok();
         assert_eq!(restored.stderr.contains("The CA keys are older"), warns, "{restored:?}");
     }
@@ -106,7 +106,7 @@ fn commands_for_restored_copy_leave_login_unchanged() {
     cluster.run(
         "raftq cluster ca > ca.pem && raftq token create ann --role admin > ann && raftq cluster backup --out backup",
     );
-    let restore = format!("--restore backup --keys m1/data/pki/keyring.json {}", cluster.node_flags(2));
+    let restore = format!("--restore backup --keep-tokens --keys m1/data/pki/keyring.json {}", cluster.node_flags(2));
     cluster.run(&format!("raftq cluster init --host 127.0.0.1 {restore}"));
     let [original, copy] = [1, 2].map(|id| format!("--server {} --ca ca.pem", cluster.layout.node(id).api));
     laptop(&cluster, &format!("raftq {original} login < ann")).run_ok();

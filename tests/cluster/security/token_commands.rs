@@ -221,16 +221,17 @@ fn bootstrap_uses_token_file_and_restore_can_omit_tokens() {
         let new = Cluster::builder().nodes(1).configure();
         new.node(1).start_with(&[]);
         let server = socket(new.node(1));
-        let restore = [&["--server", &server, "cluster", "restore", text(&backup)][..], flags].concat();
-        eventually("the node accepts the backup", SETTLE, || {
-            (Process::output(&new, &restore).0 == Some(0)).then_some(())
+        let restore = ["--server", &server, "cluster", "restore", text(&backup)];
+        eventually("the node asks for a choice", SETTLE, || {
+            Cli::new(&restore).run().stderr.contains("restore them with --keep-tokens").then_some(())
         });
+        Cli::new(&[&restore[..], flags].concat()).run_ok();
         let (_, known) = Process::output(&new, &["--server", &server, "token", "list", "--json"]);
         serde_json::from_str::<Value>(&known).unwrap()["tokens"].clone()
     };
 
     assert_eq!(tokens_after(&["--no-tokens"]), json!([]));
-    let known = tokens_after(&[]);
+    let known = tokens_after(&["--keep-tokens"]);
     let is_valid = |token: &Value| token["name"] == "gone" && token["revoked_at"].is_null();
     assert!(known.as_array().is_some_and(|known| known.iter().any(is_valid)), "{known}");
 }

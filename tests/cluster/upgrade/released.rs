@@ -60,7 +60,7 @@ fn restore_backup_of_each_release_preserves_state() {
 
         let file = release.path("backup.raftq");
         eventually("the nodes accept the backup", SETTLE, || {
-            let (code, _) = Process::output(&cluster, &["cluster", "restore", file.to_str().unwrap()]);
+            let (code, _) = Process::output(&cluster, &["cluster", "restore", "--keep-tokens", file.to_str().unwrap()]);
             (code == Some(0)).then_some(())
         });
         cluster.settle();

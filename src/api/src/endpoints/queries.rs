@@ -388,8 +388,7 @@ pub struct RestoreQuery {
     /// Pauses all queues in the new cluster.
     #[cfg_attr(test, schemars(extend("default" = true)))]
     pub paused: Option<bool>,
-    /// Whether the backup's tokens are valid in the new cluster.
-    #[cfg_attr(test, schemars(extend("default" = true)))]
+    /// Whether the backup's tokens are valid in the new cluster. Required if the backup has a valid token.
     pub tokens: Option<bool>,
 }
 

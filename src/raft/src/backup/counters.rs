@@ -100,7 +100,7 @@ mod tests {
     fn restores_of_one_backup_start_at_different_numbers() {
         const TAKEN: u64 = 1_700_000_000_000;
         let marks = HighWaterMarks { index: 70, wall: WallMs(TAKEN), last_job: JobId(50), last_lease: LeaseId(60) };
-        let options = RestoreOptions { after_job: None, paused: false, tokens: true };
+        let options = RestoreOptions { after_job: None, paused: false, tokens: Some(true) };
         let numbers = |now| {
             let RestorePoint { index, last_job, last_lease, .. } =
                 choose_initial_counters(marks, options, WallMs(now)).unwrap();

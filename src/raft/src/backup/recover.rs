@@ -111,7 +111,7 @@ impl NodeCore {
 
         let store = self.copy_state().await?;
         let marks = self.apply_remaining_log(&store).await?;
-        let options = RestoreOptions { after_job: options.after_job, paused: true, tokens: true };
+        let options = RestoreOptions { after_job: options.after_job, paused: true, tokens: Some(true) };
         let counters = InitialCounters::choose(marks, options, WallMs(self.options.clock.wall_ms()))?;
         let restoration = counters.restoration;
         let founding = self.replacement_plan(restoration, options);

@@ -34,7 +34,10 @@ use std::{
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use raftq_core::{RestorePoint, state::invariants};
-use raftq_types::ids::{JobId, LeaseId, WallMs};
+use raftq_types::{
+    access::{Token, TokenValidity},
+    ids::{JobId, LeaseId, WallMs},
+};
 use tokio::{
     sync::MutexGuard,
     time::{Instant, timeout},
@@ -86,8 +89,8 @@ pub struct RestoreOptions {
     pub after_job: Option<JobId>,
     /// Whether all queues are paused until an operator resumes them.
     pub paused: bool,
-    /// Whether the tokens in the backup remain valid in the new cluster.
-    pub tokens: bool,
+    /// Whether the tokens in the backup remain valid in the new cluster. `None` rejects a backup with valid tokens.
+    pub tokens: Option<bool>,
 }
 
 /// The result of a restore.
@@ -121,6 +124,11 @@ pub enum RestoreError {
     )]
     IdsExhausted,
     #[error(
+        "the backup has valid tokens ({count}), which may have been revoked since; restore them with --keep-tokens, or \
+         omit them with --no-tokens (in the API, true or false)"
+    )]
+    TokensUndecided { count: usize },
+    #[error(
         "cannot restore: this node's cluster has had jobs or has schedules; restart it with an empty data directory"
     )]
     InUse,
@@ -142,7 +150,7 @@ pub(crate) struct BootstrapPlan {
     members: BTreeMap<u64, Member>,
     /// The term of the first log ID. It is higher than any term in the log that the snapshot replaces.
     term: u64,
-    keeps_tokens: bool,
+    keeps_tokens: Option<bool>,
 }
 
 /// Where the state of a new cluster comes from.
@@ -485,8 +493,11 @@ impl SnapshotManager {
             }
         });
         let leases_ended = restored.map_err(restore_failed)?;
-        if !founding.keeps_tokens {
-            current.state.drop_tokens();
+        let is_valid = |token: &&Arc<Token>| token.state_at(founding.restoration.wall) == TokenValidity::Valid;
+        match (founding.keeps_tokens, current.state.access().tokens.values().filter(is_valid).count()) {
+            (Some(true), _) | (None, 0) => {}
+            (Some(false), _) => current.state.drop_tokens(),
+            (None, count) => return Err(RestoreError::TokensUndecided { count }),
         }
         invariants::check(&current.state);
 

@@ -10,8 +10,8 @@ use raftq_types::{
 use super::*;
 use crate::backup::restore::{RestoreError, RestoreOptions};
 
-pub const PAUSED: RestoreOptions = RestoreOptions { after_job: None, paused: true, tokens: true };
-pub const AT_ONCE: RestoreOptions = RestoreOptions { after_job: None, paused: false, tokens: true };
+pub const PAUSED: RestoreOptions = RestoreOptions { after_job: None, paused: true, tokens: Some(true) };
+pub const AT_ONCE: RestoreOptions = RestoreOptions { after_job: None, paused: false, tokens: Some(true) };
 
 /// A backup of `node`, as bytes.
 pub async fn backup_of(node: &Node) -> Vec<u8> {

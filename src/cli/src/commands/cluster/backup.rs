@@ -72,7 +72,7 @@ pub struct BackupArgs {
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
     /// Backup file from `raftq cluster backup`
-    #[arg(value_parser = units::parse_path())]
+    #[arg(group = "restored_file", value_parser = units::parse_path())]
     file: PathBuf,
     /// Highest job ID that the old cluster issued [default: start new IDs far above any ID that the old cluster could
     /// have issued]
@@ -81,9 +81,25 @@ pub struct RestoreArgs {
     /// Start jobs immediately. Without this flag, all queues stay paused until `raftq resume --all`
     #[arg(long)]
     resume: bool,
+    #[command(flatten)]
+    tokens: TokenChoice,
+}
+
+/// A backup that has valid tokens is restored only with one of these flags.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct TokenChoice {
+    /// Restore the backup's tokens, including any that you have revoked since
+    #[arg(long, requires = "restored_file")]
+    keep_tokens: bool,
     /// Omit the backup's tokens. You can then create new tokens on a node
-    #[arg(long)]
+    #[arg(long, requires = "restored_file", conflicts_with = "keep_tokens")]
     no_tokens: bool,
+}
+
+impl TokenChoice {
+    pub(super) fn keeps_tokens(self) -> Option<bool> {
+        (self.keep_tokens || self.no_tokens).then_some(self.keep_tokens)
+    }
 }
 
 impl BackupArgs {
@@ -417,7 +433,7 @@ pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
     require_unused_node(context).await?;
 
     let query =
-        RestoreQuery { after_job: args.after_job, paused: Some(!args.resume), tokens: args.no_tokens.then_some(false) };
+        RestoreQuery { after_job: args.after_job, paused: Some(!args.resume), tokens: args.tokens.keeps_tokens() };
     let restored = backup.upload(context.output, &context.client, &query, context.wait_deadline()).await?;
     context.output.document(&restored)?;
 

@@ -57,7 +57,7 @@ pub fn run(output: Console, timeout: Option<Duration>, args: InitArgs) -> CliRes
         if let Some(backup) = &backup {
             // A restore can take hours, which do not count toward the setup's timeout.
             let started = Instant::now();
-            restore(output, &client, backup, &service).await?;
+            restore(output, &client, backup, args.tokens.keeps_tokens(), &service).await?;
             deadline += started.elapsed();
             if args.keys.is_none() {
                 output.note(NEW_KEYS_WARNING);
@@ -116,6 +116,7 @@ async fn restore(
     output: Console,
     client: &Client,
     backup: &VerifiedBackup,
+    tokens: Option<bool>,
     service: &Service<'_>,
 ) -> Result<(), CliError> {
     let status = persist(service.deadline, async || client.endpoint(ShowCluster).send().await).await?;
@@ -127,7 +128,7 @@ async fn restore(
         )));
     }
 
-    let query = RestoreQuery { after_job: None, paused: Some(true), tokens: None };
+    let query = RestoreQuery { after_job: None, paused: Some(true), tokens };
     let restored = backup.upload(output, client, &query, None).await?;
     print_next_steps(output, &serde_json::from_value(restored).map_err(anyhow::Error::from)?);
     Ok(())

@@ -78,8 +78,10 @@ struct InitArgs {
     #[arg(long, value_name = "TIME", requires = "host", default_value = ca::LIFETIME_DEFAULT, value_parser = units::parse_duration)]
     lifetime: Duration,
     /// Restore this backup before the cluster serves any client [default: create an empty cluster]
-    #[arg(long, value_name = "FILE", requires = "host", value_parser = units::parse_path())]
+    #[arg(long, value_name = "FILE", group = "restored_file", requires = "host", value_parser = units::parse_path())]
     restore: Option<PathBuf>,
+    #[command(flatten)]
+    tokens: backup::TokenChoice,
     /// The old cluster's keyring.json, with which workers and applications resume unchanged [default: create new CAs]
     #[arg(long, value_name = "FILE", requires = "restore", conflicts_with = "lifetime", value_parser = units::parse_path())]
     keys: Option<PathBuf>,
@@ -93,7 +95,7 @@ enum ClusterCommand {
                       prints the commands that add other machines. Without --host, initializes the running nodes that \
                       the configuration files list.\n\n\
                       Examples:\n  raftq cluster init --host 10.0.0.1\n  \
-                      raftq cluster init --host 10.0.0.1 --restore queue.raftq --keys keyring.json\n  raftq cluster init"
+                      raftq cluster init --host 10.0.0.1 --restore queue.raftq --keys keyring.json --keep-tokens\n  raftq cluster init"
     )]
     Init(InitArgs),
     /// Print a command that adds a machine as a node or a worker
@@ -190,7 +192,7 @@ enum ClusterCommand {
                       A single node that has never had a job, such as a new `raftq node`, also qualifies.\n\n\
                       Examples:\n  \
                       raftq cluster restore queue.raftq\n  \
-                      raftq cluster restore queue.raftq --after-job 48231 --resume"
+                      raftq cluster restore queue.raftq --keep-tokens --after-job 48231 --resume"
     )]
     Restore(backup::RestoreArgs),
     /// Continue from a surviving node after a majority of the nodes is permanently lost

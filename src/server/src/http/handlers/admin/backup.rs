@@ -98,7 +98,7 @@ pub async fn restore(
     let options = RestoreOptions {
         after_job: params.after_job.map(JobId),
         paused: params.paused.unwrap_or(true),
-        tokens: params.tokens.unwrap_or(true),
+        tokens: params.tokens,
     };
     let restored = http.node.restore(incoming, options).await.map_err(restore_error)?;
     http.refresh_cluster_id();
@@ -121,6 +121,7 @@ pub(crate) fn restore_error(error: RestoreError) -> ApiError {
     match error {
         RestoreError::Backup(_) | RestoreError::Receiving(_) => ApiError::invalid("backup", &message),
         RestoreError::AfterJob { .. } | RestoreError::IdsExhausted => ApiError::invalid("after_job", &message),
+        RestoreError::TokensUndecided { .. } => ApiError::invalid("tokens", &message),
         RestoreError::InUse | RestoreError::Interrupted => ApiError::new(ErrorCode::Conflict, message),
         RestoreError::NoSpace { .. } => ApiError::new(ErrorCode::NoSpace, message),
         RestoreError::Members(error) => membership_error(&error),
