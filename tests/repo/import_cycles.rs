@@ -36,8 +36,10 @@ const MIGRATE_LAYERS: &[(&str, &[&str])] = &[
             "pause_role",
             "progress",
             "reader_scans",
+            "submitter",
         ],
     ),
+    ("query", &["user_tokens"]),
     ("scheduler", &["placement", "starvation"]),
 ];
 

@@ -39,6 +39,7 @@ COMPANION_FIELDS: dict[tuple[str, str], Fields] = {
             "max_ram_mb",
             "env_file",
             "run_as",
+            "credential",
         )
     },
     ("Spec", "unique_until"): {"body": "", "unique": "u"},

@@ -102,7 +102,7 @@ def check_submissions(contract: Contract) -> None:
         "ops": [
             {"argv": ["true"], "cwd": "/", "env": {"A": "c"}, "timeout_s": 5, "max_ram_mb": 1000, "priority": 3},
             {"shell": "true", "stdin_file": "/dev/null", "stdout_file": "/dev/null", "stderr_file": "/dev/null"},
-            {"shell": "true", "env_file": "/dev/null", "run_as": "nobody"},
+            {"shell": "true", "env_file": "/dev/null", "run_as": "nobody", "credential": False},
             {"sleep": 0.1},
             {"kind": "mail", "args": {"to": "ann"}, "timeout_s": 5},
             {"body": {"base64": "AAE="}},

@@ -361,6 +361,13 @@ export type DemandList = {
   next?: string;
 };
 
+export type DependentWork = {
+  is_partial: boolean;
+  job_count: number;
+  jobs: number[];
+  schedules: string[];
+};
+
 export type Depends = [number | string, ("succeeded" | "failed" | "canceled" | "success" | "error")[]?];
 
 export type Deploy = {
@@ -404,6 +411,7 @@ export type Edit = {
   backoff?: EditBackoff | null;
   body?: Body | null;
   comment?: Text | null;
+  credential?: boolean | null;
   cwd?: string | null;
   delay_ms?: number | null;
   depends?: Depends[] | null;
@@ -1236,6 +1244,7 @@ export type Op = {
   args?: unknown;
   argv?: string[];
   body?: Body;
+  credential?: boolean;
   cwd?: string;
   depends?: Depends[];
   env?: Record<string, string>;
@@ -1470,6 +1479,13 @@ export type RemovedWorker = {
   removed: boolean;
 };
 
+export type RenewToken = {
+  id: TokenId;
+  expires_at?: number | null;
+  overlap_ms: number;
+  sha256: string;
+};
+
 export type ReplaceMembers = {
   jobs: ReplacedMember[];
 };
@@ -1528,7 +1544,13 @@ export type Retry = {
 
 export type RevokeToken = {
   at?: number | null;
+  hand_over_to?: TokenId;
   release?: boolean;
+};
+
+export type RevokedToken = {
+  id: TokenId;
+  work?: DependentWork;
 };
 
 export type Role = "read" | "submit" | "work" | "operate" | "admin" | "backup";
@@ -1773,6 +1795,7 @@ export type Spec = {
   backoff?: Backoff;
   body?: Body;
   comment?: Text;
+  credential?: boolean;
   cwd?: string;
   delay_ms?: number;
   depends?: Depends[];
@@ -2040,6 +2063,7 @@ export type Token = {
   roles: Role[];
   run_as?: string;
   speaks_for_others: boolean;
+  successor?: TokenId;
   tenant?: string;
   user: string;
 };

@@ -58,11 +58,11 @@ pub use json::raw::raw_value;
 pub use json::suggest::closest;
 pub use json::suggest::near;
 pub use messages::access::{
-    AuthRequest, EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, UserView,
+    AuthRequest, EditTokenRequest, LoginRequest, RenewRequest, RevokeRequest, TokenRequest, TokenView, UserView,
 };
 pub use messages::access_responses::{
-    AuthModeResponse, AuthResponse, DeleteTokenResponse, DenialCountView, DenialView, DeniedRequestView, LoginResponse,
-    LogoutResponse, TokenIdResponse, TokenListResponse,
+    AuthModeResponse, AuthResponse, DeleteTokenResponse, DenialCountView, DenialView, DeniedRequestView, DependentWork,
+    LoginResponse, LogoutResponse, RevokeResponse, TokenIdResponse, TokenListResponse,
 };
 #[doc(hidden)]
 pub use messages::activity::*;
@@ -180,7 +180,7 @@ pub use spec::from_model::{Patch, RestartChoice, differences};
 pub use spec::inline_environment::write_environment;
 #[doc(hidden)]
 pub use spec::legacy_key::legacy_inherited;
-pub use spec::redact::{hidden, hide_values};
+pub use spec::redact::{HIDDEN, hidden, hide_values};
 pub use spec::resources::{Amount, NamedResources, ResourceAmounts, to_amounts, to_requests};
 pub use spec::run_as::run_as;
 #[doc(hidden)]

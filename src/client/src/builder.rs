@@ -75,7 +75,7 @@ impl ClientBuilder {
         let servers =
             self.servers.unwrap_or_else(|| vec![text_variable("RAFTQ_SERVER").unwrap_or(SERVERS_DEFAULT.into())]);
         let ca = self.ca.or_else(|| variable("RAFTQ_CA").map(PathBuf::from));
-        let source = self.token.or_else(TokenSource::from_env);
+        let source = self.token.or_else(|| TokenSource::from_env(&servers));
         let token = source.as_ref().map(TokenSource::read).transpose()?;
         let file = match &source {
             Some(TokenSource::File(path)) => Some(path.as_path()),
@@ -89,10 +89,10 @@ impl ClientBuilder {
 }
 
 impl TokenSource {
-    fn from_env() -> Option<Self> {
+    fn from_env(servers: &[String]) -> Option<Self> {
         let file = |name: &str| variable(name).map(|path| Self::File(path.into()));
         let explicit = file("RAFTQ_TOKEN_FILE").or_else(|| text_variable("RAFTQ_TOKEN").map(Self::Text));
-        explicit.or_else(|| file("RAFTQ_JOB_TOKEN_FILE"))
+        explicit.or_else(|| raftq_common::token::job_credential_file(servers).map(Self::File))
     }
 
     fn read(&self) -> Result<Secret, ClientError> {

@@ -14,6 +14,8 @@
 //!   raftq_job-<job>-<lease>_<86 characters: an Ed25519 signature of the ID>
 //! ```
 
+use std::{env, path::PathBuf};
+
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use ring::{
     digest::{SHA256, digest},
@@ -22,7 +24,7 @@ use ring::{
 
 const PREFIX: &str = "raftq_";
 const JOB_PREFIX: &str = "raftq_job-";
-const SIGNATURE_CHARS: usize = 86;
+pub const SIGNATURE_CHARS: usize = 86;
 const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 const ID_CHARS: usize = 8;
 /// 260 random bits.
@@ -133,8 +135,23 @@ impl SigningKey {
 
     /// Issues the credential with this ID, which names a job's lease.
     pub fn sign(&self, id: &str) -> Secret {
-        Secret { text: format!("{PREFIX}{id}_{}", URL_SAFE_NO_PAD.encode(self.0.sign(id.as_bytes()))).into() }
+        Secret { text: (credential_prefix(id) + &URL_SAFE_NO_PAD.encode(self.0.sign(id.as_bytes()))).into() }
     }
+}
+
+/// Returns the part of a job's credential that precedes the signature.
+pub fn credential_prefix(id: &str) -> String {
+    format!("{PREFIX}{id}_")
+}
+
+/// Returns the file with the running job's credential, if all of these comma-separated lists of servers name only the
+/// job's own cluster.
+pub fn job_credential_file(servers: &[String]) -> Option<PathBuf> {
+    let file = env::var_os("RAFTQ_JOB_TOKEN_FILE").filter(|file| !file.is_empty())?;
+    // Workers of 0.16.0 set only the second variable.
+    let own = env::var("RAFTQ_JOB_SERVER").or_else(|_| env::var("RAFTQ_SERVER")).ok()?;
+    let is_own = |server: &str| server.is_empty() || own.split(',').any(|own| own.trim() == server);
+    servers.iter().flat_map(|list| list.split(',')).map(str::trim).all(is_own).then(|| file.into())
 }
 
 pub fn format_public_key(key: &[u8; 32]) -> String {

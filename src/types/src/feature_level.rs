@@ -378,7 +378,13 @@ rules! {
         /// Retention waits while all queues are paused, so that a restored backup keeps its jobs until they are checked.
         pauses_hold_retention,
     }
-    17 => {}
+    17 => {
+        /// A job stores its grant ([`crate::access::grant`]), which its descendants and reruns copy. A revoked token is
+        /// rejected in every mode, and a job's credential changes only its descendants.
+        jobs_store_grants,
+        /// The key of a function's call and the name of a worker's schedule do not reach into another queue.
+        queues_separate_applications,
+    }
 }
 
 impl FeatureLevel {

@@ -137,6 +137,35 @@ fn job_credential_is_stored_nowhere_and_ends_with_its_command() {
 }
 
 #[test]
+fn job_credential_is_masked_in_output_and_sent_to_no_other_server() {
+    let secured = SecuredCluster::start();
+    let other = Cluster::of_one();
+    let script = format!(
+        r#"cat "$RAFTQ_JOB_TOKEN_FILE"; unset RAFTQ_CA; RAFTQ_SERVER={} raftq submit -- true"#,
+        other.node(1).api
+    );
+
+    // A node rejects the credential of another cluster even while tokens are optional.
+    let output = secured.run_job(&secured.ops, "default", &script);
+
+    assert_eq!(output.code, 0, "{}", output.combined());
+    assert!(output.stdout.contains(&format!("_{}", "*".repeat(86))), "{}", output.stdout);
+}
+
+#[test]
+fn command_without_credential_can_submit_nothing() {
+    let secured = SecuredCluster::start();
+    let script = r#"ls $(dirname "$RAFTQ_JOBS_FILE"); raftq list; echo '{"shell":"true"}' >"$RAFTQ_JOBS_FILE""#;
+
+    let output = secured.raftq(&secured.ops, &["submit", "--no-credential", "--follow", "--shell", script]).run();
+
+    assert_eq!(output.stdout, "");
+    for error in ["this cluster requires a token", "a command without a credential cannot submit jobs"] {
+        assert!(output.stderr.contains(error), "{}", output.stderr);
+    }
+}
+
+#[test]
 fn command_as_other_user_calls_raftq_with_private_ca() {
     if skip_unless_root() {
         return;

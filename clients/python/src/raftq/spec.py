@@ -147,6 +147,7 @@ class Work(TypedDict, total=False):
     stderr_file: str
     env_file: str
     run_as: str
+    credential: bool
     timeout_s: float | timedelta
     max_ram_mb: int
 

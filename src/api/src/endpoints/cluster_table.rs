@@ -36,9 +36,16 @@ endpoints! {
         DeleteToken(String) = Delete "/tokens/{id}", AdministerAll,
             optional_body: api::Nothing => api::DeleteTokenResponse;
 
+        /// Gives a token a new secret.
+        ///
+        /// The secret has its own ID, but the token's jobs and schedules carry on, and changes apply to all of its secrets.
+        RenewToken(String) = Post "/tokens/{id}/renew", AdministerAll, body: api::RenewRequest => api::TokenIdResponse;
+
         /// Revokes a token, now or at a later time.
+        ///
+        /// Revoking a secret that was renewed ends only that secret.
         RevokeToken(String) = Post "/tokens/{id}/revoke", AdministerAll,
-            optional_body: api::RevokeRequest => api::TokenIdResponse;
+            optional_body: api::RevokeRequest => api::RevokeResponse;
 
         /// Stores a token in a browser cookie.
         #[openapi(never_redirects(), response_header("set-cookie", "The token, for a browser."))]

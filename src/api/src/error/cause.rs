@@ -112,6 +112,8 @@ impl CauseDetails {
             | StateCause::StepNotWaiting { name }
             | StateCause::LimitExists { name }
             | StateCause::LimitBlocksJobs { name }
+            | StateCause::LimitOfOtherQueues { name }
+            | StateCause::ScheduleOfOtherQueue { name, .. }
             | StateCause::ScheduleChanged { name }
             | StateCause::NoUniqueJob { name }
             | StateCause::NoBatch { group: name }

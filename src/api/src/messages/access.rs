@@ -6,7 +6,7 @@ use std::sync::Arc;
 use raftq_types::limits;
 use raftq_types::{
     access::{AuthMode, Role, Roles, Token},
-    command::{NewToken, TokenChange, TokenEdit},
+    command::{NewToken, Renewal, TokenChange, TokenEdit},
     ids::WallMs,
     refusal::Refusal,
     spec::validate::check_token_permissions,
@@ -78,18 +78,40 @@ pub struct EditTokenRequest {
     pub tenant: Option<Option<Arc<str>>>,
 }
 
+/// A new secret that the client generated.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RenewToken"))]
+pub struct RenewRequest {
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
+    pub id: Arc<str>,
+    /// SHA-256 of the secret, in hexadecimal.
+    #[cfg_attr(test, schemars(pattern("^[0-9a-fA-F]{64}$")))]
+    pub sha256: Box<str>,
+    /// When the new secret expires. Null means never.
+    #[serde(default)]
+    #[cfg_attr(test, schemars(transform = schema::nullable))]
+    pub expires_at: Option<WallMs>,
+    /// How long the earlier secrets stay valid.
+    pub overlap_ms: u64,
+}
+
 /// The options of a revocation.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RevokeToken"))]
 #[cfg_attr(test, schemars(extend("required" = [])))]
 pub struct RevokeRequest {
-    /// Revokes the token at this time instead of now. Renewal uses this to give the old token a grace period.
+    /// Lets the token expire at this time instead, which does not affect its jobs.
     #[cfg_attr(test, schemars(transform = schema::nullable))]
     pub at: Option<WallMs>,
     /// Requeues the jobs that the workers of the token's user hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub release: bool,
+    /// An equal token, which then answers for this token's jobs and schedules.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::TokenId>"))]
+    pub hand_over_to: Option<Arc<str>>,
 }
 
 /// The authentication mode to set.
@@ -135,6 +157,10 @@ pub struct TokenView {
     pub revoked_at: Option<WallMs>,
     /// When a reachable node last saw the token.
     pub last_used_at: Option<WallMs>,
+    /// The token that answers for this one's work: its newest renewal, or the token to which the work was handed over.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::TokenId>"))]
+    pub successor: Option<Arc<str>>,
 }
 
 /// The identity behind a request's token.
@@ -167,11 +193,19 @@ impl TryFrom<TokenRequest> for TokenChange {
             queues,
             speaks_for_others,
             run_as,
-            digest: parse_digest(&sha256)
-                .ok_or_else(|| Refusal::invalid("sha256", "expected the 64 hexadecimal digits of a SHA-256 digest"))?,
+            digest: parse_sha256(&sha256)?,
             expires_at,
         };
         Ok(Self::Create { id, token: Box::new(token) })
+    }
+}
+
+impl TryFrom<RenewRequest> for Renewal {
+    type Error = Refusal;
+
+    fn try_from(request: RenewRequest) -> Result<Self, Refusal> {
+        let RenewRequest { id, sha256, expires_at, overlap_ms } = request;
+        Ok(Self { id, digest: parse_sha256(&sha256)?, expires_at, overlap_ms })
     }
 }
 
@@ -191,6 +225,11 @@ fn parse_roles(names: &[Box<str>]) -> Result<Roles, Refusal> {
         role.ok_or_else(|| Refusal::invalid("roles", format!("invalid role '{name}': expected one of {}", known())))
     };
     Ok(Roles::from_roles(names.iter().map(|name| parse(name)).collect::<Result<Vec<_>, _>>()?))
+}
+
+fn parse_sha256(text: &str) -> Result<[u8; 32], Refusal> {
+    parse_digest(text)
+        .ok_or_else(|| Refusal::invalid("sha256", "expected the 64 hexadecimal digits of a SHA-256 digest"))
 }
 
 pub(crate) fn parse_digest(text: &str) -> Option<[u8; 32]> {
@@ -230,6 +269,7 @@ impl TokenView {
             expires_at: token.expires_at,
             revoked_at: token.revoked_at,
             last_used_at,
+            successor: token.successor.clone(),
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq_types::ids::WallMs;
+use raftq_types::ids::{JobId, WallMs};
 use serde::{Deserialize, Serialize};
 
 use super::access::{TokenView, UserView};
@@ -87,6 +87,32 @@ pub struct TokenListResponse {
 pub struct TokenIdResponse {
     #[cfg_attr(test, schemars(with = "schema::TokenId"))]
     pub id: String,
+}
+
+/// The revoked token.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(rename = "RevokedToken", deny_unknown_fields))]
+pub struct RevokeResponse {
+    #[cfg_attr(test, schemars(with = "schema::TokenId"))]
+    pub id: String,
+    /// Absent if the revocation takes no rights from jobs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub work: Option<DependentWork>,
+}
+
+/// The work that has lost its rights with a token. It still runs, but cannot call raftq or submit jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema), schemars(deny_unknown_fields))]
+pub struct DependentWork {
+    pub schedules: Vec<Arc<str>>,
+    /// The number of unfinished jobs.
+    pub job_count: u64,
+    /// The oldest of those jobs.
+    pub jobs: Vec<JobId>,
+    /// Whether the cluster has too many unfinished jobs to examine them all.
+    pub is_partial: bool,
 }
 
 /// The deleted token.

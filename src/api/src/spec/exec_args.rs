@@ -37,6 +37,9 @@ pub struct ExecArgs {
     /// The user under which the command runs, if the machine allows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub run_as: Option<String>,
+    /// False withholds the job's credential from the command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub credential: Option<bool>,
 }
 
 /// The arguments of `sleep`. Fractional seconds are allowed.

@@ -127,7 +127,7 @@ impl Patch {
         new.environment = old.environment;
         new.batch_name.clone_from(&old.batch_name);
         new.submitted_by.clone_from(&old.submitted_by);
-        new.token.clone_from(&old.token);
+        new.copy_grant(old);
         new.files.clone_from(&old.files);
         new.parent = old.parent;
         new.slot = old.slot;
@@ -191,7 +191,7 @@ fn immutable_field_error(field: &str) -> Refusal {
 }
 
 /// Fields that describe a job's only op.
-const SHORT_FORM: [&str; 16] = [
+const SHORT_FORM: [&str; 17] = [
     "kind",
     "args",
     "body",
@@ -206,6 +206,7 @@ const SHORT_FORM: [&str; 16] = [
     "max_ram_mb",
     "env_file",
     "run_as",
+    "credential",
     "sleep",
     "depends",
 ];

@@ -234,6 +234,10 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(min = 1)))]
     pub run_as: Option<String>,
+    /// Whether the command can call raftq and submit jobs as its submitter. Set it to false for untrusted code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("default" = true)))]
+    pub credential: Option<bool>,
     /// Seconds to sleep, instead of running a command.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(range(min = 0, max = 31_536_000)))]
@@ -318,6 +322,10 @@ pub struct OpSpec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(length(min = 1)))]
     pub run_as: Option<String>,
+    /// Whether the command can call raftq and submit jobs as its submitter. Set it to false for untrusted code.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(extend("default" = true)))]
+    pub credential: Option<bool>,
     /// Seconds to sleep, instead of running a command.
     #[serde(skip_serializing_if = "Option::is_none", alias = "seconds")]
     #[cfg_attr(test, schemars(range(min = 0, max = 31_536_000)))]

@@ -7,7 +7,7 @@ use raftq_types::job::{OpSpec, Spec};
 use super::op_args::{command_of, edit_command};
 
 /// The placeholder for each value. It is a string because clients parse `env` as a map of strings.
-const HIDDEN: &str = "(hidden)";
+pub const HIDDEN: &str = "(hidden)";
 
 /// Hides the values in `env` of the spec's commands.
 pub fn hide_values(spec: &mut Arc<Spec>) {

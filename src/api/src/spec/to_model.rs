@@ -124,6 +124,7 @@ impl Spec {
             revision: None,
             table: None,
             token: None,
+            grant: None,
             key: None,
             schedule: None,
         })
@@ -186,6 +187,7 @@ impl Spec {
             max_ram_mb: self.max_ram_mb,
             env_file: self.env_file.take(),
             run_as: self.run_as.take(),
+            credential: self.credential,
             sleep: self.sleep.take(),
         }
     }
@@ -377,6 +379,7 @@ impl OpSpec {
             ("max_ram_mb", self.max_ram_mb.is_some()),
             ("env_file", self.env_file.is_some()),
             ("run_as", self.run_as.is_some()),
+            ("credential", self.credential.is_some()),
         ];
         match exec.iter().find(|(_, present)| *present) {
             Some(&(field, _)) => Some((KIND_EXEC, field)),
@@ -412,6 +415,8 @@ impl OpSpec {
             max_ram_mb: self.max_ram_mb,
             env_file: self.env_file,
             run_as: self.run_as,
+            // Workers of earlier releases reject this field, so the default is not stored.
+            credential: self.credential.filter(|is_given| !is_given),
         };
         args.check().map_err(|(field, message)| match field {
             "timeout_s" => seconds_out_of_range(TIMEOUT_S_MIN, TIMEOUT_S_MAX).at(field),

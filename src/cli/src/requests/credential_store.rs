@@ -123,11 +123,8 @@ impl CredentialStore {
 
 /// Returns the running job's credential, unless the command has its own token or names another cluster.
 fn job_token_file(global_args: &GlobalArgs) -> Option<PathBuf> {
-    let file = std::env::var_os("RAFTQ_JOB_TOKEN_FILE")?;
-    let own_servers = std::env::var("RAFTQ_SERVER").ok()?;
-    let is_own_cluster = own_servers.split(',').any(|own| global_args.server.iter().any(|server| server == own));
     let has_own_token = global_args.credentials.is_some() || token_source::is_specified(global_args);
-    (is_own_cluster && !has_own_token).then(|| file.into())
+    raftq_common::token::job_credential_file(&global_args.server).filter(|_| !has_own_token)
 }
 
 /// Returns whether the directory's token can go to these servers, which the user verifies with `ca`.

@@ -93,6 +93,9 @@ pub struct JobArgs {
     /// Run the command as this user, if the worker allows that user [default: the worker's configured user]
     #[arg(help_heading = "Command environment", long, value_name = "USER")]
     pub(super) run_as: Option<String>,
+    /// Withhold the job's credential, so that untrusted code cannot call raftq or submit jobs as you
+    #[arg(help_heading = "Command environment", long)]
+    pub(super) no_credential: bool,
     /// Read standard input from this file on the worker [default: empty input]
     #[arg(help_heading = "Command environment", long, value_name = "FILE", value_parser = units::parse_path_string())]
     pub(super) stdin_file: Option<String>,

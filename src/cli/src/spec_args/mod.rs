@@ -235,6 +235,7 @@ impl JobArgs {
             env: (!env.is_empty()).then_some(env),
             env_file: self.env_file.clone(),
             run_as: self.run_as.clone(),
+            credential: self.no_credential.then_some(false),
             stdin_file: self.stdin_file.clone(),
             stdout_file: self.stdout.clone(),
             stderr_file: self.stderr.clone(),

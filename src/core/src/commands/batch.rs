@@ -99,6 +99,13 @@ fn replace_one(
     replacement: MemberReplacement,
 ) -> Result<JobBrief, Refusal> {
     let MemberReplacement { old, new } = replacement;
+    // A command can reconcile the jobs that have keys, like any list that it submits.
+    if let Err(refusal) = context.view().check_relation(old)
+        && context.spec(old).is_some_and(|spec| spec.unique.is_none())
+    {
+        return Err(refusal);
+    }
+
     if let Some(is_change) =
         sender.filter(|_| new.is_none()).and_then(|sender| context.batches().prune_from_earlier_run(old, sender))
     {

@@ -128,7 +128,10 @@ fn check_declared_schedule(
     limits::check_name("schedules", name)?;
     context.view().authorize_new_job(&definition.spec.queue, None)?;
     context.check_schedule(name).map_err(|_| StateCause::ScheduleNameTaken)?;
-    check_owner(deploy, name, context.state.owners.of_schedule(name))?;
+    match context.state.owners.of_schedule(name) {
+        None => schedule::check_queue(context, name, definition)?,
+        owner => check_owner(deploy, name, owner)?,
+    }
     let limits = deploy.limits.keys().cloned().collect();
     schedule::check(context, name, definition, &limits).map_err(|refusal| refusal.within(&format!("schedules.{name}")))
 }

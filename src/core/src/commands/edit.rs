@@ -16,6 +16,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{cardinality, environment},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files, unschedulable, view::RequestView},
+    migrate::rows::user_tokens,
     rows::{GroupEntry, SubmittedSpec, keys, search::SearchTerm},
 };
 
@@ -111,10 +112,15 @@ pub fn edit_one(
 pub fn check_spec(view: RequestView, job: &Job, spec: &Spec) -> Result<(), Refusal> {
     let old = view.spec(job.id).expect("a live job has a spec");
     view.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
-    if !runs_same_work(&old, spec) {
-        view.check_author(old.submitted_by.as_deref())?;
+    if !runs_same_work(&old, spec) && !brings_grant(&old, spec) {
+        view.check_author(&old, old.submitted_by.as_deref())?;
     }
     check_changes(view, job, &old, spec)
+}
+
+/// A submission that replaces a job of its own user brings its grant, and so gains nothing from the old one.
+fn brings_grant(old: &Spec, new: &Spec) -> bool {
+    new.grant.is_some() && new.grant != old.grant
 }
 
 /// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
@@ -266,17 +272,27 @@ fn spec_to_store(context: &ApplyContext, old: &Spec, new: &Arc<Spec>) -> Arc<Spe
     stored.parent = old.parent;
     stored.schedule.clone_from(&old.schedule);
     stored.tenant = stored.tenant.take().or_else(|| old.tenant.clone());
-    stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
-
-    // A job's credential acts as the job's user, so it never derives from a colleague's token.
-    let is_of_user = |token: &TokenId| context.state.access.can_act_as(token, old.submitted_by.as_deref());
-    stored.token = stored.token.take().filter(is_of_user).or_else(|| old.token.clone());
+    if !brings_grant(old, new) {
+        keep_grant(context, stored, old, old.submitted_by.as_deref());
+    }
 
     // These apply only to a submission.
     stored.on_conflict = None;
     stored.unique_until_start = false;
     stored.origin = None;
     spec
+}
+
+/// Gives an edited job or schedule of `user` the grant of its old spec.
+pub(super) fn keep_grant(context: &ApplyContext, new: &mut Spec, old: &Spec, user: Option<&str>) {
+    // The editor's token can only add a `run_as` user. At feature level 16, it replaced a token of the same user.
+    let forced_user = new.forced_user.take();
+    let is_of_user = |token: &TokenId| user_tokens::can_act_as(&context.state.access.tokens, token, user);
+    let token = new.token.take().filter(|token| !context.state.rules().jobs_store_grants && is_of_user(token));
+
+    new.copy_grant(old);
+    new.forced_user = forced_user.or(new.forced_user.take());
+    new.token = token.or(new.token.take());
 }
 
 fn restates_needs(context: &ApplyContext, old: &Spec, new: &Spec, needs_intent: NeedsIntent) -> bool {

@@ -16,6 +16,7 @@ use crate::{
         submit::{self, environment},
     },
     context::ApplyContext,
+    query::grants::GrantUse,
     rows::keys,
 };
 
@@ -58,11 +59,14 @@ fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> bool {
     if environment::check(context.state, &job).is_err() {
         Arc::make_mut(&mut job).environment = None;
     }
-    // A job's failure command is authorized as the job's submitter. The cluster-wide command has no submitter.
-    let submitter = job.submitted_by.clone().filter(|_| context.state.rules().failure_hooks_run_as_submitter);
-    let token = job.token.clone();
+    // A job's failure command has that job's grant. The cluster's command has no rights, but must be submitted.
+    let source = Arc::clone(&job);
     let submit =
         |context: &mut ApplyContext| submit::submit_batch(context, &[Ok(job)], submit::Atomicity::PerJob).remove(0);
-    let result = context.with_permissions_of(submitter.as_deref(), token.as_ref(), submit);
+    let result = if source.submitted_by.is_none() || !context.state.rules().failure_hooks_run_as_submitter {
+        submit(context)
+    } else {
+        context.with_rights_of(&source, GrantUse::Submitter, submit)
+    };
     !result.is_err_and(|refusal| matches!(refusal.error_code(), ErrorCode::QueueFull | ErrorCode::Busy))
 }

@@ -60,6 +60,11 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         ScheduleChange::PutUnlessDeployed { name, .. } if context.state.owners.is_deployed(name) => {
             Err(StateCause::Deployed { name: (&**name).into() }.into())
         }
+        ScheduleChange::PutUnlessDeployed { name, definition, .. }
+            if let Err(refusal) = check_queue(context, name, definition) =>
+        {
+            Err(refusal)
+        }
         ScheduleChange::Put { name, definition, if_absent }
         | ScheduleChange::PutUnlessDeployed { name, definition, if_absent } => {
             check(context, name, definition, &BTreeSet::new()).and_then(|()| put(context, name, definition, *if_absent))
@@ -79,6 +84,19 @@ pub fn change_schedule(context: &mut ApplyContext, change: &ScheduleChange) -> C
         }
     };
     changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
+}
+
+/// Rejects a definition that would move a schedule to another queue. Two applications can have a function of one name.
+pub(super) fn check_queue(context: &ApplyContext, name: &Arc<str>, definition: &Definition) -> Result<(), Refusal> {
+    if !context.state.rules().queues_separate_applications {
+        return Ok(());
+    }
+    match context.read(keys::ScheduleSpec(name.clone())).filter(|old| old.queue != definition.spec.queue) {
+        Some(old) => {
+            Err(StateCause::ScheduleOfOtherQueue { name: (&**name).into(), queue: (&*old.queue).into() }.into())
+        }
+        None => Ok(()),
+    }
 }
 
 /// Creates or replaces a schedule that has passed [`check`]. A replaced schedule retains its history. Applications define
@@ -125,10 +143,9 @@ pub(super) fn store_definition(
 }
 
 pub(super) fn redefine(context: &ApplyContext, old: Schedule, definition: &Definition) -> Schedule {
-    // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
-    // command could submit jobs to queues outside the token's scope.
+    // The schedule takes the requester's grant, of which the user is a part.
     let takes_over =
-        context.state.rules().authors_must_cover_scope && !context.view().covers_scope_of(Some(&old.created_by));
+        definition.spec.grant.is_some() || !replay::submitter::covers_scope_of(context.view(), Some(&old.created_by));
     let keeps_timing = context.state.rules().redefinition_keeps_timing && old.timing == definition.timing;
     let keeps_slot = keeps_timing && definition.paused.is_none_or(|paused| paused == old.paused);
 

@@ -1,17 +1,19 @@
-//! Edits a schedule. Unlike a new definition, an edit leaves the owner, tenant and credential as they are, by the same
+//! Edits a schedule. Unlike a new definition, an edit leaves the owner, tenant and grant as they are, by the same
 //! rules as an [edit of a job](super::edit).
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    access::TokenId,
     command::{Definition, ScheduleEdit},
     job::Spec,
     refusal::{Refusal, StateCause},
     schedule::Schedule,
 };
 
-use super::{edit::runs_same_work, schedule};
+use super::{
+    edit::{keep_grant, runs_same_work},
+    schedule,
+};
 use crate::context::ApplyContext;
 
 pub fn edit(context: &mut ApplyContext, name: &Arc<str>, edit: &ScheduleEdit) -> Result<(), Refusal> {
@@ -42,7 +44,7 @@ pub fn edit(context: &mut ApplyContext, name: &Arc<str>, edit: &ScheduleEdit) ->
 
 fn spec_to_store(context: &ApplyContext, owner: &str, old: &Spec, new: &Arc<Spec>) -> Result<Arc<Spec>, Refusal> {
     if new.ops.len() != old.ops.len() || !runs_same_work(old, new) {
-        context.view().check_author(Some(owner))?;
+        context.view().check_author(old, Some(owner))?;
     }
 
     let mut spec = new.clone();
@@ -50,9 +52,6 @@ fn spec_to_store(context: &ApplyContext, owner: &str, old: &Spec, new: &Arc<Spec
         context.apply_token_tenant(&mut spec);
     }
 
-    let stored = Arc::make_mut(&mut spec);
-    stored.forced_user = stored.forced_user.take().or_else(|| old.forced_user.clone());
-    let is_of_owner = |token: &TokenId| context.state.access.can_act_as(token, Some(owner));
-    stored.token = stored.token.take().filter(is_of_owner).or_else(|| old.token.clone());
+    keep_grant(context, Arc::make_mut(&mut spec), old, Some(owner));
     Ok(spec)
 }

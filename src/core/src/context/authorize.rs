@@ -11,7 +11,7 @@ use std::sync::Arc;
 use raftq_types::{
     access::{
         AuthMode, Role, Token, TokenId, TokenValidity,
-        denial::{ALL_QUEUES, Denial},
+        denial::Denial,
         job_credential::JobLease,
         permissions::{AccessAction, check_action, check_queue_scope, check_role},
     },
@@ -48,10 +48,8 @@ pub fn run_authorized(
     let is_observed = match mode_for(context.state, id) {
         AuthMode::Off => {
             let token = context.state.access.tokens.get(id).filter(|_| context.state.rules().keys_separate_work);
-            context.unchecked_token_tenant = token.and_then(|token| token.tenant.clone());
-            let response = dispatch(context, command);
-            context.unchecked_token_tenant = None;
-            return response;
+            let tenant = token.and_then(|token| token.tenant.clone());
+            return context.with_unchecked_tenant(tenant, |context| dispatch(context, command));
         }
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
@@ -106,9 +104,16 @@ pub fn enforced_permissions<'a>(
     }
 }
 
-/// A job's credential is always enforced, because it can come from a local user that no node would otherwise admit.
+/// A job's credential is always enforced, because it can come from a local user that no node would otherwise admit. So
+/// is a revocation.
 fn mode_for(state: &State, id: &str) -> AuthMode {
-    if JobLease::from_token_id(id).is_some() { AuthMode::Require } else { state.access.mode }
+    let is_revoked = || state.access.tokens.get(id).is_some_and(|token| token.revoked_at.is_some());
+    let is_optional = state.access.mode != AuthMode::Require;
+    if JobLease::from_token_id(id).is_some() || (is_optional && state.rules().jobs_store_grants && is_revoked()) {
+        AuthMode::Require
+    } else {
+        state.access.mode
+    }
 }
 
 fn find_token(state: &State, rows: &dyn RowReader, wall: WallMs, id: &str) -> Result<Arc<Token>, Denial> {
@@ -122,7 +127,7 @@ fn token_permissions(
     state: &State,
     rows: &dyn RowReader,
     wall: WallMs,
-    id: &str,
+    id: &TokenId,
     command: &Command,
 ) -> Result<RequestPermissions, Denial> {
     let token = find_token(state, rows, wall, id)?;
@@ -146,7 +151,24 @@ fn token_permissions(
     queues.iter().try_for_each(|queue| check_queue_scope(&token, queue))?;
 
     let only_own = !token.roles.allows(action.requirement().for_all_users);
-    Ok(RequestPermissions { token, only_own, observed: None })
+    let has_grants = state.rules().jobs_store_grants;
+    let sender = JobLease::from_token_id(id).filter(|_| has_grants).map(|lease| lease.job);
+    let token_id = sender.is_none().then(|| id.clone());
+    let changes_jobs = has_grants && action == AccessAction::ChangeJobs && !is_signal_or_reconciliation(command);
+    Ok(RequestPermissions { token, token_id, sender, changes_jobs, only_own, observed: None })
+}
+
+fn is_signal_or_reconciliation(command: &Command) -> bool {
+    match command {
+        Command::IfVersion { command, .. } | Command::Chunk { command, .. } => is_signal_or_reconciliation(command),
+        Command::Signal { .. }
+        | Command::SignalStep { .. }
+        | Command::SignalByKey { .. }
+        | Command::EndBatch { .. }
+        | Command::ReplaceMembers { .. }
+        | Command::ReplaceMembersFromJob { .. } => true,
+        _ => false,
+    }
 }
 
 /// Returns whether cluster-wide commands require access to all queues. Before feature level 6, only archiving by age
@@ -160,7 +182,15 @@ fn enforces_cluster_scope(state: &State, command: &Command) -> bool {
 impl RequestPermissions {
     /// Checks access to a job that the request specifies.
     pub fn check_job(&self, view: RequestView, job: &Job) -> Result<(), Refusal> {
-        self.enforce(self.check_job_scope(view, job, self.only_own))
+        self.enforce(self.check_job_scope(view, job, self.only_own))?;
+        if !self.changes_jobs {
+            return Ok(());
+        }
+
+        if !self.token.has_all_queues() && view.spec(job.id).is_some_and(|spec| spec.is_cluster_notification()) {
+            return self.enforce(Err(Refusal::NotFound { id: job.id }));
+        }
+        view.check_relation(job.id)
     }
 
     fn check_job_scope(&self, view: RequestView, job: &Job, only_own: bool) -> Result<(), Refusal> {
@@ -246,31 +276,6 @@ impl RequestView<'_> {
     /// Returns whether an error can disclose the ID of a conflicting job. Before feature level 7, errors always do.
     pub fn can_disclose(self, id: JobId) -> bool {
         !self.state.rules().rejections_hide_invisible_jobs || self.visible_id(id) == id
-    }
-
-    /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
-    /// user's queues, so the token must have access to those queues. Applies since feature level 8.
-    pub fn check_author(self, user: Option<&str>) -> Result<(), Refusal> {
-        let Some(rights) = self.rights.filter(|_| self.state.rules().authors_must_cover_scope) else {
-            return Ok(());
-        };
-        let verdict = if self.covers_scope_of(user) {
-            Ok(())
-        } else {
-            check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied)
-        };
-        rights.enforce(verdict)
-    }
-
-    /// Returns whether the request comes from `user`, or its token covers every queue that the user's jobs can submit
-    /// to.
-    pub fn covers_scope_of(self, user: Option<&str>) -> bool {
-        let Some(RequestPermissions { token, .. }) = self.rights else { return true };
-        if token.queues.is_empty() || user == Some(self.principal) {
-            return true;
-        }
-        let Some((_, his)) = user.and_then(|user| self.state.access.combined_token(user)) else { return false };
-        !his.queues.is_empty() && his.queues.iter().all(|queue| queue.is_empty() || token.reaches(queue))
     }
 }
 

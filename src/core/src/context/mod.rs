@@ -23,7 +23,7 @@ mod observe;
 mod old_pool;
 mod outcomes;
 pub mod panic_isolation;
-mod permissions;
+pub mod permissions;
 pub mod plain_jobs;
 mod queue_retention;
 mod resolve_dependencies;

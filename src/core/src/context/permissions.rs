@@ -2,12 +2,22 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use raftq_types::{access::Token, refusal::Refusal};
+use raftq_types::{
+    access::{Token, TokenId},
+    ids::JobId,
+    refusal::Refusal,
+};
 
 /// The permissions of the current request's token.
 #[derive(Clone, Debug)]
 pub struct RequestPermissions {
-    pub(super) token: Arc<Token>,
+    pub(crate) token: Arc<Token>,
+    /// The ID of `token`, if that is a listed token.
+    pub(super) token_id: Option<TokenId>,
+    /// The job whose credential has sent the request.
+    pub(super) sender: Option<JobId>,
+    /// Whether the request changes the jobs that it specifies, other than by a signal or through their keys.
+    pub(super) changes_jobs: bool,
     /// Whether access is restricted to jobs that the token's user submitted.
     pub(super) only_own: bool,
     /// Set in observe mode, where nothing is denied. The cell holds the reason why the request would have been denied.
@@ -16,13 +26,14 @@ pub struct RequestPermissions {
 
 impl RequestPermissions {
     /// Returns the permissions for submitting jobs as the token's user.
-    pub(super) fn for_submitter(token: Token) -> Self {
-        Self { token: Arc::new(token), only_own: false, observed: None }
+    pub(crate) fn for_submitter(token: Token) -> Self {
+        let token = Arc::new(token);
+        Self { token, token_id: None, sender: None, changes_jobs: false, only_own: false, observed: None }
     }
 
     /// Returns the permissions of a submission with a job's credential.
-    pub(super) fn for_job(token: Token) -> Self {
-        Self { token: Arc::new(token), only_own: true, observed: None }
+    pub(crate) fn for_job(token: Token) -> Self {
+        Self { only_own: true, ..Self::for_submitter(token) }
     }
 
     /// Switches to observe mode, which records denials instead of enforcing them.
@@ -37,7 +48,7 @@ impl RequestPermissions {
 
     /// Enforces the result of a permission check, or only records a denial in observe mode. Every token check must pass
     /// through this method.
-    pub(super) fn enforce(&self, verdict: Result<(), Refusal>) -> Result<(), Refusal> {
+    pub(crate) fn enforce(&self, verdict: Result<(), Refusal>) -> Result<(), Refusal> {
         let (Some(observed_denial), Err(refusal)) = (&self.observed, &verdict) else { return verdict };
         let reason = match refusal {
             Refusal::Denied(denial) => denial.reason(),

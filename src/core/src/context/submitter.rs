@@ -1,67 +1,97 @@
-//! Authorizes child jobs as the user who submitted the parent, regardless of which worker runs the parent. Otherwise
-//! the user would gain access to all of the worker's queues, and could not see the children. Applies since feature
-//! level 5.
+//! Authorizes a job's children with that job's grant, regardless of which worker runs the job. Otherwise the user would
+//! gain access to all of the worker's queues, and could not see the children.
 //!
 //! Also decides whether a request may speak for a job, or change it.
 
+use std::sync::Arc;
+
 use raftq_types::{
-    access::{AuthMode, TokenId},
+    access::{AuthMode, TokenId, denial::Denial},
     ids::JobId,
     job::{Job, Spec},
     refusal::Refusal,
 };
 
-use crate::context::{ApplyContext, observe, permissions::RequestPermissions};
+use crate::{
+    context::{ApplyContext, observe, permissions::RequestPermissions, view::RequestView},
+    migrate::replay,
+    query::{grants::GrantUse, job_credentials::narrow_to_job},
+};
+
+impl RequestView<'_> {
+    /// Checks whether the request can change what a job or a schedule of `user` runs. The new code would have the old
+    /// spec's grant, so the request must hold all of it.
+    pub fn check_author(self, old: &Spec, user: Option<&str>) -> Result<(), Refusal> {
+        if !self.state.rules().jobs_store_grants {
+            return replay::submitter::check_author(self, user);
+        }
+        let Some(rights) = self.rights else { return Ok(()) };
+
+        // A schedule's spec has no user.
+        let old = Spec { submitted_by: user.map(Box::from), ..old.clone() };
+        let is_sender = rights.sender.is_some_and(|sender| self.state.descends_from(self.rows, &old, sender));
+        // A token that was narrowed since has narrowed its jobs too.
+        let identity = rights.token_id.as_ref().map(|id| rights.token.identity(id));
+        let is_submitter = identity.is_some() && self.state.responsible_token(self.rows, &old).as_ref() == identity;
+        let holds_grant = || {
+            let grant = self.state.stored_grant(&old, GrantUse::Submitter);
+            rights.sender.is_none() && grant.is_held_by(&rights.token, old.forced_user.as_deref())
+        };
+        let is_allowed = is_sender || is_submitter || holds_grant();
+        rights.enforce(if is_allowed { Ok(()) } else { Err(Refusal::Denied(Denial::WiderGrant)) })
+    }
+
+    /// Checks that a job's credential changes only that job and its descendants.
+    pub fn check_relation(self, id: JobId) -> Result<(), Refusal> {
+        let Some(sender) = self.rights.and_then(|rights| rights.sender) else { return Ok(()) };
+        let descends = || self.spec(id).is_some_and(|spec| self.state.descends_from(self.rows, &spec, sender));
+        if id == sender || descends() { Ok(()) } else { Err(Refusal::Denied(Denial::UnrelatedJob { id })) }
+    }
+}
 
 impl ApplyContext<'_> {
-    /// Runs `work` with the permissions of a job's credential. `spec` is that job's spec, or a child's, which inherits
-    /// the submitter and the token.
-    pub fn with_credential_of<T>(&mut self, spec: &Spec, work: impl FnOnce(&mut Self) -> T) -> T {
-        let user = spec.submitted_by.as_deref();
-        if !self.state.rules().commands_have_credentials || self.state.access.mode == AuthMode::Off {
-            return self.with_permissions_of(user, spec.token.as_ref(), work);
+    /// Runs `work` with a job's rights instead of the request's. `spec` is that job's spec, or a child's, which has the
+    /// same grant.
+    pub fn with_rights_of<T>(&mut self, spec: &Spec, purpose: GrantUse, work: impl FnOnce(&mut Self) -> T) -> T {
+        if !self.state.rules().jobs_store_grants {
+            return replay::submitter::with_rights_of(self, spec, purpose, work);
         }
 
-        let access = &self.state.access;
-        let token = spec.token.clone().or_else(|| Some(access.combined_token(user?)?.0));
-        let rights = access.child_permissions(spec, self.wall()).map(RequestPermissions::for_job);
-        self.with_rights(token, rights, work)
+        let grant = self.state.current_grant(self.rows, spec, purpose);
+        if self.state.access.mode == AuthMode::Off {
+            return self.with_unchecked_tenant(grant.tenant, work);
+        }
+
+        let user = spec.submitted_by.as_deref().unwrap_or_default();
+        let token = grant.to_token(user);
+        let rights = match purpose {
+            GrantUse::Credential => RequestPermissions::for_job(narrow_to_job(&token, user)),
+            GrantUse::Submitter => RequestPermissions::for_submitter(token),
+        };
+        let id = self.state.stored_grant(spec, purpose).token.clone();
+        self.with_rights(id, Some(rights), work)
     }
 
-    /// Runs `work` with the permissions of a job's submitter instead of the request's permissions. Since feature level
-    /// 16, the job's submitting token limits them.
-    pub fn with_permissions_of<T>(
+    /// Like [`Self::with_rights_of`], for the steps of workflow `id`.
+    pub fn with_submitter_of<T>(&mut self, id: JobId, work: impl FnOnce(&mut Self) -> T) -> T {
+        let spec = self.spec(id).unwrap_or_else(|| Arc::new(Spec::of_ops(Vec::new())));
+        self.with_rights_of(&spec, GrantUse::Submitter, work)
+    }
+
+    /// A token fixes the tenant even while nothing else is checked.
+    pub(crate) fn with_unchecked_tenant<T>(
         &mut self,
-        user: Option<&str>,
-        token: Option<&TokenId>,
+        tenant: Option<Arc<str>>,
         work: impl FnOnce(&mut Self) -> T,
     ) -> T {
-        let uses_token = self.state.rules().commands_have_credentials;
-        let access = &self.state.access;
-        if uses_token && access.mode == AuthMode::Off {
-            let tenant = token.and_then(|id| access.tokens.get(id)?.tenant.clone());
-            let request_tenant = std::mem::replace(&mut self.unchecked_token_tenant, tenant);
-            let result = work(self);
-            self.unchecked_token_tenant = request_tenant;
-            return result;
-        }
-        if !self.state.rules().children_belong_to_submitter || access.mode == AuthMode::Off {
-            return work(self);
-        }
-
-        let token = token.filter(|_| uses_token);
-        let (token, rights) = user.and_then(|user| access.submitter_token(user, token)).unzip();
-        self.with_rights(token, rights.map(RequestPermissions::for_submitter), work)
-    }
-
-    /// Like [`Self::with_permissions_of`], for the submitter of job `id`.
-    pub fn with_submitter_of<T>(&mut self, id: JobId, work: impl FnOnce(&mut Self) -> T) -> T {
-        let (user, token) = self.spec(id).map_or_default(|spec| (spec.submitted_by.clone(), spec.token.clone()));
-        self.with_permissions_of(user.as_deref(), token.as_ref(), work)
+        let request_tenant = std::mem::replace(&mut self.unchecked_token_tenant, tenant);
+        let result = work(self);
+        self.unchecked_token_tenant = request_tenant;
+        result
     }
 
     /// Observe mode reports a denial under `token`.
-    fn with_rights<T>(
+    pub(crate) fn with_rights<T>(
         &mut self,
         token: Option<TokenId>,
         rights: Option<RequestPermissions>,

@@ -9,6 +9,8 @@ use raftq_types::{
 };
 
 use crate::{
+    migrate::rows::user_tokens,
+    query::grants::GrantUse,
     rows::{
         GroupEntry, RowChanges, RowReader, TypedRows,
         batches::{Batch, BatchId, Membership, SHARED_OWNER, read_memberships},
@@ -174,12 +176,19 @@ impl State {
         user.filter(|_| self.access.mode == AuthMode::Require).unwrap_or(SHARED_OWNER)
     }
 
-    /// Returns whether the user's tokens permit changes to all jobs of the batch.
-    pub(crate) fn may_change_batch(&self, user: &str, batch: &Batch) -> bool {
+    /// Returns whether the user's job `job` has the right to change all jobs of the batch.
+    pub(crate) fn may_change_batch(&self, rows: &dyn RowReader, user: &str, job: Option<JobId>, batch: &Batch) -> bool {
         if self.batch_owner(Some(user)) == SHARED_OWNER || *batch.owner == *user {
             return true;
         }
-        self.access.combined_token(user).is_none_or(|(_, token)| {
+
+        let rights = if self.rules().jobs_store_grants {
+            let Some(stored) = job.and_then(|id| self.changes.read(rows, keys::Spec(id))) else { return false };
+            Some(self.current_grant(rows, &stored.spec, GrantUse::Submitter).to_token(user))
+        } else {
+            user_tokens::combined_token(&self.access.tokens, user).map(|(_, token)| token)
+        };
+        rights.is_none_or(|token| {
             token.roles.allows(Role::Operate) && self.batch_queues(batch).all(|queue| token.reaches(queue))
         })
     }

@@ -4,15 +4,18 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::{
-        AuthMode, Role, Roles, Token, TokenId, TokenPurpose, TokenValidity,
+        AuthMode, Role, Roles, Token, TokenId, TokenPurpose,
         denial::Denial,
+        grant::Grant,
         job_credential::{CredentialKey, JobLease},
     },
     ids::WallMs,
-    job::{Spec, is_command},
+    job::is_command,
 };
 
+use super::grants::{GrantUse, narrow};
 use crate::{
+    migrate::rows::user_tokens,
     rows::{RowReader, keys},
     state::{State, access::AccessState},
 };
@@ -25,11 +28,18 @@ const CLUSTER_USER: &str = "(cluster)";
 pub struct JobIdentity {
     pub lease: JobLease,
     user: Arc<str>,
-    /// The token that submitted the job.
-    token: Option<TokenId>,
+    source: RightsSource,
     forced_user: Option<Arc<str>>,
     /// The user whose worker holds the lease.
     holder: Option<Box<str>>,
+}
+
+#[derive(Clone, Debug)]
+enum RightsSource {
+    /// The job's grant, and the token that answers for it, if the grant has a token.
+    Grant(Arc<Grant>, Option<(TokenId, Arc<Token>)>),
+    /// The token that submitted the job, before feature level 17.
+    Token(Option<TokenId>),
 }
 
 /// What a credential permits at one moment.
@@ -57,10 +67,18 @@ impl State {
     pub fn job_identity(&self, rows: &dyn RowReader, lease: JobLease) -> Result<JobIdentity, Denial> {
         self.credential_key(lease)?;
         let spec = self.changes.read(rows, keys::Spec(lease.job)).ok_or(Denial::LeaseEnded)?.spec;
+        let source = if self.rules().jobs_store_grants {
+            let grant = self.stored_grant(&spec, GrantUse::Credential);
+            let token = grant.token.as_ref().map(|id| self.current_token(rows, id).ok_or(Denial::SubmitterTokenEnded));
+            RightsSource::Grant(grant, token.transpose()?)
+        } else {
+            RightsSource::Token(spec.token.clone())
+        };
+
         Ok(JobIdentity {
             lease,
             user: spec.submitted_by.as_deref().unwrap_or(CLUSTER_USER).into(),
-            token: spec.token.clone(),
+            source,
             forced_user: spec.forced_user.clone(),
             holder: self.access.holders.get(&lease.job).cloned(),
         })
@@ -68,9 +86,16 @@ impl State {
 }
 
 impl JobIdentity {
-    /// The token that submitted the job, and therefore also the jobs that its command submits.
+    /// The grant of the jobs that the command submits.
+    pub fn grant_for_children(&self) -> Option<Grant> {
+        let RightsSource::Grant(grant, _) = &self.source else { return None };
+        Some(Grant { sender: Some(self.lease.job), ..Grant::clone(grant) })
+    }
+
+    /// Takes the place of [`Self::grant_for_children`] before feature level 17.
     pub fn submitting_token(&self) -> Option<&TokenId> {
-        self.token.as_ref()
+        let RightsSource::Token(token) = &self.source else { return None };
+        token.as_ref()
     }
 }
 
@@ -86,93 +111,39 @@ impl AccessState {
             return Err(Denial::LeaseEnded);
         }
 
-        let submitter = self.submitter_of(&job.user, job.token.as_ref(), now).ok_or(Denial::SubmitterTokenEnded)?;
+        let submitter = self.submitter_of(job, now).ok_or(Denial::SubmitterTokenEnded)?;
         let token = Token {
             name: format!("job {}", job.lease.job).into(),
             run_as: submitter.run_as.clone().or_else(|| job.forced_user.as_deref().map(Box::from)),
             ..narrow_to_job(&submitter, &job.user)
         };
-        Ok(JobPermissions { token: Arc::new(token), submitter })
+        Ok(JobPermissions { token: Arc::new(token), submitter: Arc::new(submitter) })
     }
 
-    /// Returns what the job's credential would permit, for the jobs that come with its finish. Returns `None` for a job
-    /// that nobody has submitted.
-    pub(crate) fn child_permissions(&self, parent: &Spec, now: WallMs) -> Option<Token> {
-        let user: Arc<str> = parent.submitted_by.as_deref()?.into();
-        Some(match self.submitter_of(&user, parent.token.as_ref(), now) {
-            Some(submitter) => narrow_to_job(&submitter, &user),
-            // No queue has this name.
-            None => Token { queues: vec!["".into()], ..narrow_to_job(&self.permissions_of_user(&user, now), &user) },
-        })
-    }
-
-    /// Returns the permissions of a job's submitter, unless that submitter can no longer submit.
-    fn submitter_of(&self, user: &Arc<str>, id: Option<&TokenId>, now: WallMs) -> Option<Arc<Token>> {
-        self.usable_token(user, id, now).filter(|token| token.roles.allows(Role::Submit))
-    }
-
-    fn usable_token(&self, user: &Arc<str>, id: Option<&TokenId>, now: WallMs) -> Option<Arc<Token>> {
-        let Some(id) = id else { return Some(self.permissions_of_user(user, now)) };
-        let token = self.tokens.get(id)?;
-        if !self.can_act_as(id, Some(&**user)) {
-            // An operator has redefined a colleague's schedule.
-            return Some(self.permissions_of_user(user, now));
-        }
-
-        let is_usable = match token.state_at(now) {
-            TokenValidity::Valid => true,
-            TokenValidity::Revoked => false,
-            // Otherwise, every renewal would break the user's schedules.
-            TokenValidity::Expired => {
-                self.tokens.values().any(|other| other.state_at(now) == TokenValidity::Valid && renews(other, token))
+    /// Returns the rights of a job, unless they no longer include submitting.
+    fn submitter_of(&self, job: &JobIdentity, now: WallMs) -> Option<Token> {
+        let submitter = match &job.source {
+            RightsSource::Token(id) => user_tokens::credential_source(&self.tokens, &job.user, id.as_ref(), now)?,
+            RightsSource::Grant(grant, None) => grant.to_token(&job.user),
+            RightsSource::Grant(grant, Some((id, earlier))) => {
+                // During a long request, the token can be changed or deleted, and can get a successor.
+                let token = self.tokens.get(id).unwrap_or(earlier);
+                let token = token.successor.as_ref().and_then(|next| self.tokens.get(next)).unwrap_or(token);
+                Token { run_as: token.run_as.clone(), ..narrow(grant, Some(token)).to_token(&job.user) }
             }
         };
-        is_usable.then(|| Arc::clone(token))
-    }
-
-    /// Returns the permissions of a job that was submitted without a token.
-    fn permissions_of_user(&self, user: &Arc<str>, now: WallMs) -> Arc<Token> {
-        let combined = self.combine_tokens(user, |token| token.state_at(now) == TokenValidity::Valid);
-        Arc::new(match combined {
-            Some((_, token)) => Token { run_as: None, revoked_at: None, ..token },
-            None => Token {
-                name: Box::default(),
-                user: Arc::clone(user),
-                roles: Roles::from_roles([Role::Operate]),
-                queues: Vec::new(),
-                speaks_for_others: false,
-                run_as: None,
-                digest: [0; 32],
-                expires_at: None,
-                revoked_at: None,
-                created_at: now,
-                created_by: Arc::clone(user),
-                tenant: None,
-                purpose: TokenPurpose::General,
-            },
-        })
+        submitter.roles.allows(Role::Submit).then_some(submitter)
     }
 }
 
-/// A job can only submit and manage its user's jobs, whatever else its submitter can do.
-fn narrow_to_job(submitter: &Token, user: &Arc<str>) -> Token {
+/// A command can only submit jobs and act on its user's jobs, whatever else its submitter can do.
+pub(crate) fn narrow_to_job(submitter: &Token, user: &str) -> Token {
     Token {
-        user: Arc::clone(user),
+        user: user.into(),
         roles: Roles::from_roles([Role::Submit]),
         speaks_for_others: false,
         expires_at: None,
         purpose: TokenPurpose::General,
         ..submitter.clone()
     }
-}
-
-/// A renewal may have gained roles or queues since. The credential still has only the old token's permissions.
-fn renews(new: &Token, old: &Token) -> bool {
-    let has_roles = old.roles.granted().all(|role| new.roles.allows(role));
-    let has_queues =
-        new.queues.is_empty() || (!old.queues.is_empty() && old.queues.iter().all(|queue| new.reaches(queue)));
-    has_roles
-        && has_queues
-        && (&new.user, new.speaks_for_others) == (&old.user, old.speaks_for_others)
-        && (&new.tenant, &new.run_as) == (&old.tenant, &old.run_as)
 }

@@ -5,7 +5,11 @@
 
 use std::sync::Arc;
 
-use raftq_types::{ids::JobId, job::Spec, spec::derived_key::key_of_tenant};
+use raftq_types::{
+    ids::JobId,
+    job::Spec,
+    spec::derived_key::{key_of_queue, key_of_tenant},
+};
 
 use crate::{
     query::once,
@@ -51,9 +55,7 @@ impl KeyOwner {
         minds_finished: bool,
         earlier: Option<&Self>,
     ) -> Option<Arc<str>> {
-        let job_with = |key: &Arc<str>| {
-            state.job_with_unique_key(key).or_else(|| minds_finished.then(|| finished_job(state, rows, key))?)
-        };
+        let job_with = |key: &Arc<str>| job_with(state, rows, key, minds_finished);
         let own_key = || key_of_tenant(key, self.explicit_tenant(state));
 
         let Some(stored) = job_with(key).and_then(|id| state.changes.read(rows, keys::Spec(id))) else {
@@ -62,6 +64,37 @@ impl KeyOwner {
         };
         (!self.has_tenant_of(&Self::of_stored(&stored.spec), state)).then(own_key)
     }
+
+    /// Like [`Self::separate_key`], for the key of a call, which other queues do not share either. Returns the key to
+    /// store. `is_taken` tells whether an earlier job of the same request has `key` for another tenant or queue.
+    pub(crate) fn call_key(
+        &self,
+        (state, rows): (&State, &dyn RowReader),
+        (key, queue): (&str, &str),
+        minds_finished: bool,
+        is_taken: bool,
+    ) -> Arc<str> {
+        let holder = |key: &Arc<str>| state.changes.read(rows, keys::Spec(job_with(state, rows, key, minds_finished)?));
+        let is_own = |spec: &Spec| *spec.queue == *queue && self.has_tenant_of(&Self::of_stored(spec), state);
+
+        let tenant = self.explicit_tenant(state);
+        let own = key_of_queue(key, tenant, queue);
+        // A job that was moved to another queue does not do this queue's work, but no further key is left.
+        if holder(&own).is_some() {
+            return own;
+        }
+        let of_tenant = key_of_tenant(key, tenant);
+        if holder(&of_tenant).is_some_and(|stored| is_own(&stored.spec)) {
+            return of_tenant;
+        }
+
+        let shared: Arc<str> = key.into();
+        if holder(&shared).map_or(!is_taken, |stored| is_own(&stored.spec)) { shared } else { own }
+    }
+}
+
+fn job_with(state: &State, rows: &dyn RowReader, key: &Arc<str>, minds_finished: bool) -> Option<JobId> {
+    state.job_with_unique_key(key).or_else(|| minds_finished.then(|| finished_job(state, rows, key))?)
 }
 
 /// Prefers the success that `once` would return.

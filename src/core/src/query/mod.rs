@@ -6,6 +6,7 @@ mod deadline;
 pub mod declared_inputs;
 pub mod deferred_children;
 pub mod demand;
+pub mod grants;
 pub mod group_names;
 pub mod groups;
 pub(crate) mod holders;

@@ -95,6 +95,10 @@ pub fn merged_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     spec.when = old.when;
     spec.files.clone_from(&old.files);
     spec.submitted_by = old.submitted_by.clone();
+    // The job takes the submission's grant only if it runs nothing else, and keeps its user.
+    if new.grant.is_some() && (new.submitted_by != old.submitted_by || job.current() > 0) {
+        spec.copy_grant(old);
+    }
     spec.parent = old.parent;
     spec.schedule.clone_from(&old.schedule);
     spec.table.clone_from(&old.table);

@@ -37,7 +37,7 @@ use std::{
 };
 
 use raftq_types::{
-    access::{AuthMode, Token},
+    access::{AuthMode, Token, TokenId},
     applied::{CommandResponse, EntryPosition},
     command::{CancelHow, WorkerCapabilities, panic_record::PanicRecord},
     grants::SpanGrants,
@@ -195,6 +195,10 @@ pub enum Row {
     SourcedLimitGroup(Box<LimitGroup>, LimitSources),
     /// Requires feature level 16.
     SkippedSlots(Vec<Taken>),
+    /// Requires feature level 17, as does `SharedLimitGroup`.
+    Tokens(Vec<(TokenId, Token)>),
+    /// Like [`Row::SourcedLimitGroup`], with the queues of its jobs.
+    SharedLimitGroup(Box<LimitGroup>, LimitSources, Box<[Arc<str>]>),
 }
 
 impl Row {

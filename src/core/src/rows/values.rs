@@ -6,7 +6,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    access::{AuthMode, Token},
+    access::{AuthMode, Token, TokenId},
     command::{CancelHow, panic_record::PanicRecord},
     grants::SpanGrants,
     ids::{ClusterMs, Index, JobId, LeaseId},
@@ -106,7 +106,8 @@ values! {
     keys::Pool => Pool(Pool);
     keys::Policy => Policy(ClusterPolicy);
     keys::AuthMode => AuthMode(AuthMode);
-    keys::Token => Token(Box<Token>);
+    keys::Token, keys::FormerToken => Token(Box<Token>);
+    keys::TokensAtUpgrade => Tokens(Vec<(TokenId, Token)>);
     keys::FailureCommand => FailureCommand(Box<str>);
     keys::Notice => Notice(FailureNotice);
     keys::Faults => Faults(Box<PanicRecord>);
@@ -300,11 +301,13 @@ impl TypedKey for keys::Paused {
 impl TypedKey for keys::Limit {
     type Value = LimitGroup;
 
-    fn encode(group: LimitGroup) -> Row {
+    fn encode(mut group: LimitGroup) -> Row {
+        let queues = std::mem::take(&mut group.queues);
         let has_only_max = group.rate.is_none() && group.delayed_until.is_none();
         let sources = group.sources;
         let group = LimitGroup { sources: LimitSources::default(), ..group };
         match group.max {
+            _ if !queues.is_empty() => Row::SharedLimitGroup(Box::new(group), sources, queues),
             _ if sources != group.implied_sources() => Row::SourcedLimitGroup(Box::new(group), sources),
             Some(max) if has_only_max && group.is_implicit => Row::LimitOfJobs(max),
             Some(max) if has_only_max => Row::Limit(max),
@@ -317,6 +320,7 @@ impl TypedKey for keys::Limit {
             Row::Limit(max) => LimitGroup { max: Some(max), ..LimitGroup::default() },
             Row::LimitOfJobs(max) => LimitGroup { max: Some(max), is_implicit: true, ..LimitGroup::default() },
             Row::LimitGroup(group) => *group,
+            Row::SharedLimitGroup(group, sources, queues) => return Some(LimitGroup { sources, queues, ..*group }),
             Row::SourcedLimitGroup(group, sources) => return Some(LimitGroup { sources, ..*group }),
             _ => return None,
         };

@@ -245,6 +245,7 @@ impl State {
                 | RowKey::QueueEndedAt(..)
                 | RowKey::KeySlot(..)
                 | RowKey::WasHeldBy(..)
+                | RowKey::FormerToken(_)
                 | RowKey::Workflow(..)
                 | RowKey::MailboxSignal(..)
                 | RowKey::MailboxQueue(..)

@@ -154,6 +154,7 @@ fn access_routes(router: GuardedRouter) -> GuardedRouter {
         .route::<api::CreateToken, _>(tokens::create)
         .route::<api::DeleteToken, _>(tokens::delete_token)
         .route::<api::EditToken, _>(tokens::edit)
+        .route::<api::RenewToken, _>(tokens::renew)
         .route::<api::RevokeToken, _>(tokens::revoke)
         .route::<api::LogIn, _>(tokens::log_in)
         .route::<api::LogOut, _>(tokens::log_out)

@@ -17,8 +17,6 @@ use super::queue_handle::{Leadership, ProposalOutcome, QueueHandle};
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a proposal to another node. If that node has crashed, a new leader is elected soon.
 const REMOTE_PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// The principal of all requests that the duties propose.
-const PRINCIPAL: &str = "raftq";
 
 impl QueueHandle for Node {
     async fn propose(&self, command: Command) -> ProposalOutcome {
@@ -72,7 +70,7 @@ impl QueueHandle for Node {
 }
 
 fn request(command: Command) -> CommandRequest {
-    CommandRequest { principal: PRINCIPAL.into(), key: None, command }
+    CommandRequest { principal: raftq_types::access::grant::LEADER_USER.into(), key: None, command }
 }
 
 fn proposal_outcome(outcome: Result<CommittedResponse, ProposeError>) -> ProposalOutcome {

@@ -1,26 +1,12 @@
 //! Removes expired and revoked tokens once there are many. Otherwise, creating a token for each build would eventually
 //! reach the limit, and no token could be created or renewed.
-//!
-//! A user's jobs are authorized against that user's tokens, even if the tokens are no longer valid
-//! ([`raftq_types::access`]). A user's last tokens are therefore retained while the user has live jobs or schedules. A
-//! gateway's last tokens are always retained, because they apply to users without tokens. So is the token that
-//! defined a schedule, because the credentials of its runs derive from that token.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-    time::Duration,
-};
+use std::time::Duration;
 
-use raftq_core::{
-    State,
-    query::jobs::LiveJobFilter,
-    rows::{RowKey, RowReader, TypedRows, keys},
-};
+use raftq_core::State;
 use raftq_types::{
-    access::{Token, TokenId, TokenValidity},
+    access::{TokenId, TokenValidity},
     command::{Command, TokenChange},
-    ids::{JobId, WallMs},
     limits::TOKENS_MAX,
 };
 use tokio::sync::watch;
@@ -30,8 +16,6 @@ use super::{queue_handle::QueueHandle, term::run_in_each_term};
 const GC_INTERVAL: Duration = Duration::from_secs(5);
 /// Above this number of tokens, invalid tokens are removed, starting with the earliest expiry or revocation.
 const GC_THRESHOLD: usize = TOKENS_MAX / 2;
-/// The number of jobs to read per batch. No entry is applied while a batch is being read.
-const CHUNK: usize = 200;
 
 /// Removes old tokens in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<raftq_types::job::LeaderTerm>>) {
@@ -47,11 +31,10 @@ async fn run_token_gc<Q: QueueHandle>(queue: &Q) {
 
 async fn remove_stale_tokens<Q: QueueHandle>(queue: &Q) {
     // A wrong clock could make tokens that are still needed appear expired.
-    if queue.is_wall_clock_skewed() || queue.with_state(|state, _| state.access().tokens.len()) <= GC_THRESHOLD {
+    if queue.is_wall_clock_skewed() {
         return;
     }
-    let busy = active_users(queue).await;
-    let ended = queue.with_state(|state, rows| removable_tokens(state, rows, &busy));
+    let ended = queue.with_state(|state, _| removable_tokens(state));
     if !ended.is_empty() {
         tracing::info!(count = ended.len(), "tokens that have ended are removed");
     }
@@ -61,55 +44,19 @@ async fn remove_stale_tokens<Q: QueueHandle>(queue: &Q) {
     }
 }
 
-/// Returns the users who have live jobs or schedules.
-async fn active_users<Q: QueueHandle>(queue: &Q) -> BTreeSet<Box<str>> {
-    let mut users: BTreeSet<Box<str>> = queue
-        .with_state(|state, _| state.schedules().all().values().map(|schedule| schedule.created_by.clone()).collect());
-    let mut after = JobId(0);
-    loop {
-        let last = queue.with_state(|state, rows| {
-            let ids = state.ids(LiveJobFilter { queue: None, status: None }, after, CHUNK);
-            users.extend(ids.iter().filter_map(|id| submitter(rows, *id)));
-            ids.last().copied()
-        });
-        let Some(last) = last else { return users };
-        after = last;
-        tokio::task::yield_now().await;
-    }
-}
-
-fn submitter(rows: &dyn RowReader, id: JobId) -> Option<Box<str>> {
-    let (spec, _) = rows.get(&RowKey::Spec(id))?.into_spec()?;
-    spec.submitted_by.clone()
-}
-
 /// Returns the expired or revoked tokens to remove, oldest first.
-fn removable_tokens(state: &State, rows: &dyn RowReader, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
+fn removable_tokens(state: &State) -> Vec<TokenId> {
     let tokens = &state.access().tokens;
-    let now = state.position().clocks.wall;
-    let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
-
-    // Find the token that expires last for each user and scope. Revoked tokens have no scope.
-    let mut last = BTreeMap::new();
-    for (id, token) in tokens {
-        let scope = token.revoked_at.is_none().then_some((token.roles.0, &token.queues, &token.run_as));
-        let end = (end(token), id);
-        last.entry((&token.user, token.speaks_for_others, scope))
-            .and_modify(|last| *last = end.max(*last))
-            .or_insert(end);
+    // At older levels, a removal changes the rights of the user's jobs.
+    if tokens.len() <= GC_THRESHOLD || !state.rules().jobs_store_grants {
+        return Vec::new();
     }
-    let last: BTreeSet<&TokenId> = last.into_values().map(|(_, id)| id).collect();
 
-    let schedules = state.schedules().all().keys().filter_map(|name| rows.read(keys::ScheduleSpec(name.clone())));
-    let of_schedules: BTreeSet<TokenId> = schedules.filter_map(|spec| spec.token.clone()).collect();
-
-    let invalid =
-        tokens.iter().filter(|(id, token)| token.state_at(now) != TokenValidity::Valid && !of_schedules.contains(*id));
-    let is_needed = |token: &Token| token.speaks_for_others || busy.contains(&*token.user);
-    let removable = invalid.filter(|(id, token)| !last.contains(id) || !is_needed(token));
-    let mut removable: Vec<_> = removable.map(|(id, token)| (end(token), Arc::clone(id))).collect();
+    let now = state.position().clocks.wall;
+    let invalid = tokens.iter().filter(|(_, token)| token.state_at(now) != TokenValidity::Valid);
+    let mut removable: Vec<_> = invalid.map(|(id, token)| (token.revoked_at.or(token.expires_at), id)).collect();
     removable.sort_unstable();
-    removable.into_iter().take(tokens.len().saturating_sub(GC_THRESHOLD)).map(|(_, id)| id).collect()
+    removable.into_iter().take(tokens.len() - GC_THRESHOLD).map(|(_, id)| id.clone()).collect()
 }
 
 #[cfg(test)]
@@ -117,7 +64,7 @@ mod tests {
     use raftq_types::{
         access::{Role, Roles},
         command::NewToken,
-        job::{Json, OpSpec, Payload, Spec},
+        ids::WallMs,
     };
 
     use super::*;
@@ -134,7 +81,7 @@ mod tests {
             user: user.into(),
             roles: Roles::from_roles([Role::Submit]),
             queues: Vec::new(),
-            speaks_for_others: user == "gateway",
+            speaks_for_others: false,
             run_as: None,
             digest: [7; 32],
             expires_at: expires_at.map(WallMs),
@@ -143,38 +90,21 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn expired_tokens_are_removed_unless_user_is_active() {
+    async fn remove_beyond_threshold_takes_the_tokens_that_ended_first() {
         let queue = LeaderHarness::new();
         queue.set_leader(true);
-        make(&queue, 0, "idle", Some(1));
-        make(&queue, 1, "busy", Some(2));
-        make(&queue, 2, "busy", Some(3));
-        make(&queue, 3, "gateway", Some(1));
+        make(&queue, 0, "ci", Some(2));
+        make(&queue, 1, "ci", Some(1));
+        (2..=GC_THRESHOLD).for_each(|number| make(&queue, number, "ci", None));
+        let listed =
+            || [0, 1, 2, 3].map(|number| queue.with_state(|state, _| state.access().tokens.contains_key(&id(number))));
 
-        let op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
-        let spec = Spec { submitted_by: Some("busy".into()), ..Spec::of_ops(vec![op]) };
-        queue.apply(Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
-        let exists = |number| queue.with_state(|state, _| state.access().tokens.contains_key(&id(number)));
-
-        (4..=GC_THRESHOLD).for_each(|number| make(&queue, number, "valid", None));
         remove_stale_tokens(&queue).await;
-        assert!(!exists(0), "there is one too many, and it ended first");
-        assert!(exists(1));
-        assert!(exists(2));
+        assert_eq!(listed(), [true, false, true, true]);
 
-        (GC_THRESHOLD + 1..GC_THRESHOLD + 4).for_each(|number| make(&queue, number, "valid", None));
+        (GC_THRESHOLD + 1..GC_THRESHOLD + 4).for_each(|number| make(&queue, number, "ci", None));
+        queue.apply(Command::Token(TokenChange::Revoke { id: id(2) }));
         remove_stale_tokens(&queue).await;
-        assert!(!exists(1));
-        assert!(exists(2), "the last one says what the jobs of its user may do");
-        assert!(exists(3), "it says the same for people without tokens");
-        assert!(exists(4), "valid tokens stay");
-        assert!(exists(GC_THRESHOLD + 3), "valid tokens stay");
-
-        for number in [2, 4] {
-            queue.apply(Command::Token(TokenChange::Revoke { id: id(number) }));
-        }
-        remove_stale_tokens(&queue).await;
-        assert!(!exists(4), "a token that is revoked after each build makes room too");
-        assert!(exists(2), "without any token nothing would limit the jobs of its user");
+        assert_eq!(listed(), [false, false, false, true]);
     }
 }

@@ -24,3 +24,4 @@ pub mod stepwise;
 mod stored_json;
 #[cfg(test)]
 pub mod testing;
+pub mod token_work;

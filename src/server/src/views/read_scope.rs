@@ -5,9 +5,10 @@ use std::sync::Arc;
 use raftq_api::{ErrorBody, Field, JobParts};
 use raftq_core::rows::RowReader;
 use raftq_types::{
-    access::{Role, Token},
+    access::{Role, Token, grant::LEADER_USER},
     error_code::ErrorCode,
     ids::JobId,
+    job::Spec,
 };
 
 use super::jobs::read;
@@ -61,18 +62,29 @@ impl ReadScope {
         if !self.includes_queue(&parts.job.shape.queue) {
             return Some("queue");
         }
-        if !self.only_own {
+        // The tenant spares all other jobs a read.
+        let may_be_notification = parts.job.shape.tenant.as_deref() == Some(LEADER_USER);
+        if !self.only_own && (!may_be_notification || self.includes_all_queues()) {
             return None;
         }
         read::load_fields(rows, parts, &[Field::SubmittedBy]);
-        let submitter = parts.spec.as_ref().and_then(|spec| spec.submitted_by.as_deref());
-        (submitter != Some(&*self.user)).then_some("submitter")
+        (!self.includes_spec(parts.spec.as_deref())).then_some("submitter")
     }
 
     /// Returns whether the job with this ID and queue is visible.
     pub fn includes_job(&self, rows: &dyn RowReader, id: JobId, queue: &str) -> bool {
-        let is_own = || read::read_submitter(rows, id).as_deref() == Some(&*self.user);
-        self.includes_queue(queue) && (!self.only_own || is_own())
+        let includes_all = !self.only_own && self.includes_all_queues();
+        self.includes_queue(queue) && (includes_all || self.includes_spec(read::stored_spec(rows, id).as_deref()))
+    }
+
+    pub fn includes_all_queues(&self) -> bool {
+        self.token.has_all_queues()
+    }
+
+    fn includes_spec(&self, spec: Option<&Spec>) -> bool {
+        let Some(spec) = spec else { return !self.only_own };
+        let is_own = spec.submitted_by.as_deref() == Some(&*self.user);
+        (is_own || !self.only_own) && (self.includes_all_queues() || !spec.is_cluster_notification())
     }
 
     /// Returns the error for a missing or hidden job. The two cases are indistinguishable.

@@ -18,6 +18,8 @@ use super::{jobs::read, read_scope::ReadScope};
 pub struct Redaction {
     /// The user who is reading. `None` means that all values are visible.
     pub user: Option<Arc<str>>,
+    /// The job whose credential is reading. It sees the values of no other job.
+    pub job: Option<JobId>,
     pub scope: Option<ReadScope>,
 }
 
@@ -34,9 +36,10 @@ impl Redaction {
         }
         let id = parts.job.id;
         let is_held = parts.job.lease().is_some();
+        let is_other_job = self.job.is_some_and(|own| own != id);
         if let Some(spec) = &mut parts.spec
-            && self.applies_to(spec.submitted_by.as_deref())
-            && !(is_held && self.is_lease_holder(rows, id))
+            && (is_other_job
+                || (self.applies_to(spec.submitted_by.as_deref()) && !(is_held && self.is_lease_holder(rows, id))))
         {
             hide_values(spec);
         }

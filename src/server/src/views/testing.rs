@@ -108,6 +108,8 @@ pub fn reader_scope(queues: &str) -> ReadScope {
         created_at: WallMs(0),
         created_by: "root".into(),
         tenant: None,
+        first: None,
+        successor: None,
     };
     ReadScope::for_token(&Arc::new(token), &"ann".into(), true).expect("it is limited")
 }

@@ -43,6 +43,13 @@ pub enum Denial {
     LeaseEnded,
     /// A job's credential was used after the token that submitted the job lost its access.
     SubmitterTokenEnded,
+    /// The request would change what a job runs, without holding all of that job's grant. Requires feature level 17, as
+    /// does `UnrelatedJob`.
+    WiderGrant,
+    /// A job's credential would change a job that its command has not submitted.
+    UnrelatedJob {
+        id: JobId,
+    },
 }
 
 impl Denial {
@@ -71,7 +78,11 @@ impl Denial {
             | Self::Revoked { .. }
             | Self::LeaseEnded
             | Self::SubmitterTokenEnded => ErrorCode::Unauthorized,
-            Self::Role { .. } | Self::Queue { .. } | Self::OtherSubmitter { .. } => ErrorCode::Forbidden,
+            Self::Role { .. }
+            | Self::Queue { .. }
+            | Self::OtherSubmitter { .. }
+            | Self::WiderGrant
+            | Self::UnrelatedJob { .. } => ErrorCode::Forbidden,
             Self::OtherHolder => ErrorCode::StaleLease,
         }
     }
@@ -89,6 +100,8 @@ impl Denial {
             Self::Anonymous => "no_token",
             Self::LeaseEnded => "lease_ended",
             Self::SubmitterTokenEnded => "submitter_token",
+            Self::WiderGrant => "grant",
+            Self::UnrelatedJob { .. } => "unrelated_job",
         }
     }
 }

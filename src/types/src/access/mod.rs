@@ -10,6 +10,7 @@
 //! [`Command::As`]: crate::command::Command::As
 
 pub mod denial;
+pub mod grant;
 pub mod job_credential;
 pub mod permissions;
 
@@ -48,11 +49,15 @@ pub struct Token {
     /// The tenant of all jobs that the token submits or edits. `None` lets each job choose.
     pub tenant: Option<Arc<str>>,
     pub purpose: TokenPurpose,
+    /// For a renewal, the ID of the token's first secret. Requires feature level 17, as does `successor`.
+    pub first: Option<TokenId>,
+    /// The token that answers for this one's work: its newest renewal, or the token to which the work was handed over.
+    pub successor: Option<TokenId>,
 }
 
 extended_layout!(Token {
     name, user, roles, queues, speaks_for_others, [run_as], digest, expires_at, revoked_at, created_at, created_by
-} adds { tenant, purpose });
+} adds { tenant, purpose, first, successor });
 
 /// What a token can do apart from its roles. Every purpose but the default requires feature level 13.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -161,7 +166,16 @@ impl std::fmt::Display for Roles {
 
 impl Token {
     pub fn reaches(&self, queue: &str) -> bool {
-        self.queues.is_empty() || self.queues.iter().any(|reach| matches_queue_pattern(reach, queue))
+        scope_reaches(&self.queues, queue)
+    }
+
+    pub fn has_all_queues(&self) -> bool {
+        self.reaches(denial::ALL_QUEUES)
+    }
+
+    /// Returns the ID that all of the token's renewals share. `id` is the ID of this secret.
+    pub fn identity<'a>(&'a self, id: &'a TokenId) -> &'a TokenId {
+        self.first.as_ref().unwrap_or(id)
     }
 
     /// Returns the token's validity at `now`.
@@ -179,6 +193,11 @@ pub enum TokenValidity {
     Valid,
     Expired,
     Revoked,
+}
+
+/// An empty list of patterns permits all queues.
+fn scope_reaches(patterns: &[Arc<str>], queue: &str) -> bool {
+    patterns.is_empty() || patterns.iter().any(|reach| matches_queue_pattern(reach, queue))
 }
 
 /// Returns whether `queue` matches `reach`, which is an exact name or a prefix followed by `*`.

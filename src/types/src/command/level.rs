@@ -1,7 +1,7 @@
 //! Keeps a command out of the log while a member may be unable to decode it, because that member would stop.
 
 use crate::{
-    command::Command,
+    command::{Command, TokenChange},
     feature_level::FeatureLevel,
     refusal::{Refusal, StateCause},
 };
@@ -22,6 +22,10 @@ impl Command {
             | Self::IfVersion { command, .. }
             | Self::As(_, command)
             | Self::Anonymous(command) => command.newest_feature(),
+            Self::Token(TokenChange::Renew { .. }) => Some("token renewals"),
+            Self::Token(TokenChange::HandOver { .. }) => Some("token handovers"),
+            // At older levels, a deletion changes the rights of the user's jobs.
+            Self::Token(TokenChange::Forget { .. }) => Some("token deletions"),
             _ => None,
         }
     }

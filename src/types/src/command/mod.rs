@@ -348,6 +348,20 @@ pub enum TokenChange {
     },
     /// Requires feature level 13.
     Join(Box<JoinChange>),
+    /// Requires feature level 17, as does `HandOver`.
+    Renew { id: TokenId, renewal: Box<Renewal> },
+    /// Revokes a token, and lets an equal token answer for its jobs and schedules.
+    HandOver { id: TokenId, to: TokenId },
+}
+
+/// The new secret of a token.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Renewal {
+    pub id: TokenId,
+    pub digest: [u8; 32],
+    pub expires_at: Option<WallMs>,
+    /// How long the earlier secrets stay valid.
+    pub overlap_ms: u64,
 }
 
 /// A step of adding a machine. The node has verified the secret of the token `by`, and the state machine checks that

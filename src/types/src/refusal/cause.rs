@@ -277,6 +277,15 @@ pub enum StateCause {
     LimitBlocksJobs {
         name: Box<str>,
     },
+    /// The job requests another value for a limit that jobs outside its grant use. Requires feature level 17, as does
+    /// `ScheduleOfOtherQueue`.
+    LimitOfOtherQueues {
+        name: Box<str>,
+    },
+    ScheduleOfOtherQueue {
+        name: Box<str>,
+        queue: Box<str>,
+    },
 }
 
 /// Why a job cannot be claimed by its ID.

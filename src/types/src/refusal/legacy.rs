@@ -164,6 +164,8 @@ texts!(StateCause {
     NotDiverged => "the job has not diverged",
     KeyOfEntity { id } => "workflow {id} receives signals under this key",
     LimitBlocksJobs { name } => "the limit {name} blocks jobs",
+    LimitOfOtherQueues { name } => "other queues use the limit {name}",
+    ScheduleOfOtherQueue { name, queue } => "the schedule {name} submits to the queue {queue}",
     ParentUndone { id } => "the parent workflow {id} was undone",
     NoUniqueJob { name } => "no live job has the key {name}",
     BudgetSpent => "the cluster is busy with other work; retry shortly",

@@ -292,6 +292,8 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::SeveralRuns { group } => several_runs(group),
         StateCause::LimitExists { name } => format!("the limit {name} already exists; edit it, or choose another name"),
         StateCause::LimitBlocksJobs { name } => limit_blocks_jobs(name),
+        StateCause::LimitOfOtherQueues { name } => limit_of_other_queues(name),
+        StateCause::ScheduleOfOtherQueue { name, queue } => schedule_of_other_queue(name, queue),
         StateCause::ScheduleChanged { name } => format!("the schedule {name} has changed meanwhile; repeat the edit"),
         StateCause::StepNotWaiting { name } => format!("cannot send the signal: step '{name}' is not waiting for it"),
         StateCause::NotRestartable => NOT_RESTARTABLE.to_owned(),
@@ -443,21 +445,41 @@ fn describe_denial(denial: &Denial) -> String {
         Denial::OtherHolder => "another user's token holds this lease".to_owned(),
         Denial::LeaseEnded => "a job's credential is valid only while its command runs; use a token".to_owned(),
         Denial::SubmitterTokenEnded => {
-            "the token that submitted this job was revoked, has expired or can no longer submit; submit the job or \
-             define its schedule again with a valid token"
+            "the token that submitted this job was revoked or can no longer submit; submit the job or define its \
+             schedule again, or hand the token's work over with `raftq token revoke ID --hand-over-to OTHER`"
                 .to_owned()
         }
+        Denial::WiderGrant => {
+            "cannot change what this job runs: it was submitted with roles, queues, a tenant or a run_as user that this \
+             token lacks; use a token that has them, or submit a new job"
+                .to_owned()
+        }
+        Denial::UnrelatedJob { id } => format!(
+            "cannot change job {id}: a job's credential changes only the jobs that its command has submitted; submit \
+             the job's key again, or give the command a token of its own in RAFTQ_TOKEN_FILE"
+        ),
         Denial::Anonymous => "this cluster requires a token; store your token with `raftq login`, or specify its file \
                               with --token-file or RAFTQ_TOKEN_FILE"
             .to_owned(),
     }
 }
 
-/// Only the combined scope of a user without a token for submissions lists no queue.
+/// Only the grant of a job whose token can no longer submit lists no queue.
 fn describe_revoked_submitter(queue: &str) -> String {
+    format!("cannot access the queue {queue}: {}", describe_denial(&Denial::SubmitterTokenEnded))
+}
+
+fn limit_of_other_queues(name: &str) -> String {
     format!(
-        "the user who submitted this job cannot access the queue {queue} without a valid token with the role submit; \
-         submit the job again with such a token"
+        "cannot change the limit {name}: it has another value, and jobs outside this token's queues use it; choose \
+         another name, or let an operator run `raftq limit set {name}`"
+    )
+}
+
+fn schedule_of_other_queue(name: &str, queue: &str) -> String {
+    format!(
+        "the schedule {name} submits to the queue {queue}; if it belongs to another application, choose another name, \
+         and otherwise first run `raftq schedule delete {name}`"
     )
 }
 
@@ -484,6 +506,6 @@ mod tests {
 
         let message = Refusal::Denied(denial).to_string();
 
-        assert!(message.starts_with("the user who submitted this job"), "{message}");
+        assert!(message.contains("the token that submitted this job was revoked"), "{message}");
     }
 }

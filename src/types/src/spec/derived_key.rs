@@ -13,6 +13,9 @@ pub const OPS_PREFIX: &str = "ops-";
 /// The prefix of the full key for a job with several ops.
 pub const WORK_PREFIX: &str = "work-";
 
+/// Marks a call's key on a job of a plain kind, where the form alone could be a digest that a user wrote. It is not stored.
+pub const CALL_PREFIX: &str = "call-";
+
 /// Returns false for a key that the submitter has chosen.
 pub fn is_derived(unique: &str) -> bool {
     let digests = [COMMAND_PREFIX, OPS_PREFIX, WORK_PREFIX].into_iter().find_map(|prefix| unique.strip_prefix(prefix));
@@ -34,6 +37,11 @@ pub fn key_of_tenant(key: &str, tenant: Option<&str>) -> Arc<str> {
     } else {
         format!("{key:.32}{digest:032x}").into()
     }
+}
+
+/// Like [`key_of_tenant`], if another tenant or another queue has the key of a call.
+pub fn key_of_queue(key: &str, tenant: Option<&str>, queue: &str) -> Arc<str> {
+    key_of_tenant(key, Some(&format!("{}\n{queue}", tenant.unwrap_or_default())))
 }
 
 pub fn is_digest(text: &str) -> bool {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::files::TrackedFiles;
 use crate::{
-    access::TokenId,
+    access::{TokenId, grant::Grant},
     codec::extension::extended_layout,
     ids::{JobId, Priority, WallMs},
     order::order_by,
@@ -351,10 +351,12 @@ pub struct Spec {
     pub files: Option<Arc<TrackedFiles>>,
     /// Only stored jobs and old log entries have a table. Requires feature level 15.
     pub table: Option<SourceTable>,
-    /// The token that submitted the job or its ancestor, and that limits its credential. Requires feature level 16.
+    /// The token that submitted the job or its ancestor at feature level 16. Later submissions have a `grant` instead.
     pub token: Option<TokenId>,
     /// What the unique key of a keyed row stands for. Requires feature level 16.
     pub key: Option<Arc<KeyLabel>>,
+    /// `None` if the job or its ancestor was submitted before feature level 17.
+    pub grant: Option<Arc<Grant>>,
 }
 
 /// Says what a user calls a keyed row, and whose work it is (docs/reference/tables.md, Keys).
@@ -381,7 +383,7 @@ extended_layout!(Spec {
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
     (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
-    revision, table, token, files, key
+    revision, table, token, files, key, grant
 });
 
 impl Spec {
@@ -445,6 +447,7 @@ impl Spec {
             table: None,
             token: None,
             key: None,
+            grant: None,
         }
     }
 }

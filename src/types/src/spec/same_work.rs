@@ -2,7 +2,7 @@
 
 use super::{
     FUNCTION_KIND_PREFIX, KIND_PYTHON, OpSpec, Payload, Spec,
-    derived_key::{is_derived, may_be_call_key},
+    derived_key::{CALL_PREFIX, is_derived, may_be_call_key},
     is_command,
 };
 
@@ -45,6 +45,13 @@ impl Spec {
         let is_django_task = self.unique.as_deref().is_some_and(|key| key.starts_with(DJANGO_KEY_PREFIX));
         self.is_identified_by_key(other)
             || (self.environment == other.environment && is_same_op(&self.ops[op], &other.ops[op], is_django_task))
+    }
+
+    /// Returns the unique key, if a client has derived it from a call.
+    pub fn call_key(&self) -> Option<&str> {
+        let key = self.unique.as_deref()?;
+        let is_call = || self.ops.iter().all(|op| is_function(&op.kind));
+        key.strip_prefix(CALL_PREFIX).or_else(|| is_call().then_some(key)).filter(|key| may_be_call_key(key))
     }
 
     /// A derived key or a revision stands for the work, and ignores differences such as the variables of a session.

@@ -138,6 +138,11 @@ async fn execute(
         Some(exit) => collect_report(shared, task, state, attribute_to_shutdown(shared, exit).await, scratch).await,
         None => AttemptReport::failure(FailureReason::LostContact, "lost the connection to the supervisor"),
     };
+    if !exec.is_trusted && !report.jobs.is_empty() {
+        let error = Some("jobs file: a command without a credential cannot submit jobs".to_owned());
+        let outcome = AttemptOutcome::Failure(FailureReason::InvalidExit);
+        report = AttemptReport { outcome, error, result: None, jobs: Vec::new(), ..report };
+    }
     for child in &mut report.jobs {
         *child = inherit_from_parent(child, &exec.cwd, exec.run_as.as_deref());
     }
@@ -221,7 +226,7 @@ async fn prepare_attempt(shared: &Arc<RunnerInner>, task: &Task, exec: &ExecOp) 
     };
 
     let user_suffix = account.as_ref().map_or(String::new(), |account| format!(" for user {}", account.name));
-    let scratch = acquire_scratch(shared, task, exec.script(), account).await;
+    let scratch = acquire_scratch(shared, task, exec, account).await;
     scratch.map_err(|error| start_failed(format!("scratch directory{user_suffix}: {error}")))
 }
 
@@ -229,13 +234,14 @@ async fn prepare_attempt(shared: &Arc<RunnerInner>, task: &Task, exec: &ExecOp) 
 async fn acquire_scratch(
     shared: &Arc<RunnerInner>,
     task: &Task,
-    script: Option<&str>,
+    exec: &ExecOp,
     account: Option<OsUser>,
 ) -> io::Result<ScratchDir> {
     let checkpoint = task.checkpoint.clone();
     let results = task.results.clone();
-    let script = script.map(str::to_owned);
-    let credential = task.needs_credential.then_some(JobLease { job: task.job, lease: task.lease });
+    let script = exec.script().map(str::to_owned);
+    let credential =
+        (task.needs_credential && exec.is_trusted).then_some(JobLease { job: task.job, lease: task.lease });
     let has_input_files = checkpoint.is_some() || results.is_some() || script.is_some() || credential.is_some();
     if !has_input_files
         && account.is_none()

@@ -107,8 +107,10 @@ impl CommandEnvironment {
         // The child reads `env_file` later, so it needs the names that take precedence over that file.
         let mut above_env_file: Vec<String> = exec.env.keys().cloned().collect();
         let files = scratch.variables().iter().cloned();
-        let reserved =
-            raftq_variables(shared, task, scratch).into_iter().chain(files).map(|(name, value)| (name, Some(value)));
+        let reserved = raftq_variables(shared, task, exec, scratch)
+            .into_iter()
+            .chain(files)
+            .map(|(name, value)| (name, Some(value)));
         for (name, value) in reserved.chain(assignment.variables()) {
             above_env_file.push(name.to_owned());
             match value {
@@ -166,12 +168,19 @@ fn submitter_variables(task: &Task) -> Variables {
     })
 }
 
-fn raftq_variables(shared: &RunnerInner, task: &Task, scratch: &ScratchDir) -> Vec<(&'static str, String)> {
+fn raftq_variables(
+    shared: &RunnerInner,
+    task: &Task,
+    exec: &ExecOp,
+    scratch: &ScratchDir,
+) -> Vec<(&'static str, String)> {
     let ca = scratch.owner_ca().or(task.cluster.ca.as_deref());
     let ca = ca.map(|path| ("RAFTQ_CA", path.to_string_lossy().into_owned()));
     // `RAFTQ_TOKEN_FILE` would take precedence over a `RAFTQ_TOKEN` that the command sets itself.
-    let credential =
-        task.needs_credential.then(|| ("RAFTQ_JOB_TOKEN_FILE", scratch.token_file().to_string_lossy().into_owned()));
+    let credential = (task.needs_credential && exec.is_trusted).then(|| {
+        let file = scratch.token_file().to_string_lossy().into_owned();
+        [("RAFTQ_JOB_TOKEN_FILE", file), ("RAFTQ_JOB_SERVER", task.cluster.servers.clone())]
+    });
     let own = [
         ("RAFTQ_SERVER", task.cluster.servers.clone()),
         ("RAFTQ_JOB_ID", task.job.to_string()),
@@ -181,7 +190,7 @@ fn raftq_variables(shared: &RunnerInner, task: &Task, scratch: &ScratchDir) -> V
         (MARKER_VARIABLE, shared.marker.clone()),
     ];
     let scheduled_at = task.scheduled_at.and_then(raftq_calendar::format_utc).map(|at| ("RAFTQ_SCHEDULED_AT", at));
-    own.into_iter().chain(ca).chain(credential).chain(scheduled_at).collect()
+    own.into_iter().chain(ca).chain(credential.into_iter().flatten()).chain(scheduled_at).collect()
 }
 
 #[cfg(test)]

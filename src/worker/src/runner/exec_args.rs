@@ -42,6 +42,8 @@ pub(crate) struct ExecOp {
     pub max_ram_mb: Option<u64>,
     pub env_file: Option<PathBuf>,
     pub run_as: Option<String>,
+    /// Whether the command may act for its submitter, with a credential or through its jobs file.
+    pub is_trusted: bool,
 }
 
 /// Returns the job's directory, or else its submitter's, or else `/`. The node's own directory means nothing to a job.
@@ -108,6 +110,7 @@ impl From<ExecArgs> for ExecOp {
             stderr_file: args.stderr_file,
             timeout,
             max_ram_mb: args.max_ram_mb,
+            is_trusted: args.credential != Some(false),
             env_file: args.env_file.map(PathBuf::from),
             run_as: args.run_as,
         }

@@ -28,6 +28,7 @@
 mod child;
 mod command;
 mod control_socket;
+mod credential_mask;
 mod direct;
 mod env_file;
 mod event_loop;

@@ -12,7 +12,7 @@ use std::{
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
 use raftq_output::{AttemptId, Stream};
 
-use super::{super::protocol::capture::StreamCapture, output_socket::OutputSocket};
+use super::{super::protocol::capture::StreamCapture, credential_mask::CredentialMask, output_socket::OutputSocket};
 
 /// The limit for packing a lease into a [`PollToken`]. Leases are below 2^53, like all numbers in JSON.
 pub const LEASE_MAX: u64 = 1 << 61;
@@ -106,6 +106,7 @@ pub struct OutputPipe {
     source: PollToken,
     is_registered: bool,
     capture: StreamCapture,
+    mask: CredentialMask,
     attempt: AttemptId,
     stream: Stream,
     /// The stream goes to a file.
@@ -124,6 +125,7 @@ impl OutputPipe {
             source,
             is_registered: false,
             capture: StreamCapture::default(),
+            mask: CredentialMask::new(attempt),
             attempt,
             stream,
             is_long: false,
@@ -186,6 +188,7 @@ impl OutputPipe {
         match pipe.read(&mut poller.buffer) {
             Ok(0) => self.close(poller),
             Ok(count) => {
+                self.mask.apply(&mut poller.buffer[..count]);
                 // Persist first: the capture still holds all earlier bytes, and its total is the offset of the new
                 // ones.
                 self.persist_if_long(&poller.buffer[..count], outputs);

@@ -8,8 +8,8 @@ use clap::Subcommand;
 use serde_json::json;
 
 use raftq_api::{
-    EditTokenRequest, RevokeRequest, TokenRequest, TokenView, WallMs,
-    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, RevokeToken, TokenRecord},
+    EditTokenRequest, RenewRequest, TokenRequest, TokenView, WallMs,
+    endpoints::{CreateToken, DeleteToken, EditToken, ListTokens, RenewToken},
 };
 
 use raftq_common::{clock::Clock, token::Secret};
@@ -50,7 +50,10 @@ enum TokenCommand {
         id: String,
     },
     /// Revoke tokens immediately, or revoke all of a user's access
-    #[command(after_help = "Examples:\n  raftq token revoke k3f9x2ab\n  raftq token revoke --user ann")]
+    #[command(
+        after_help = "Examples:\n  raftq token revoke k3f9x2ab\n  raftq token revoke k3f9x2ab --hand-over-to zd5eptwo\n  \
+                            raftq token revoke --user ann"
+    )]
     Revoke(revoke::RevokeArgs),
     /// Change the permissions of tokens without changing their secrets
     #[command(after_help = "Examples:\n  \
@@ -58,23 +61,26 @@ enum TokenCommand {
                             raftq token set k3f9x2ab --queue '*'")]
     #[command(alias = "edit")]
     Set(EditArgs),
-    /// Replace a token with a new token that has the same permissions
-    #[command(after_help = "Examples:\n  raftq token renew k3f9x2ab --overlap 24h > new-token")]
+    /// Give a token a new secret
+    #[command(
+        after_help = "The new secret has its own ID. The token's jobs and schedules carry on, even if you revoke or \
+                            delete the old ID.\n\n\
+                            Examples:\n  raftq token renew k3f9x2ab --overlap 24h > new-token"
+    )]
     Renew {
-        /// ID of the token to replace
+        /// ID of the token to renew
         #[arg(value_parser = units::parse_name)]
         id: String,
-        /// Time for which the old token remains valid
+        /// Time for which the old secret remains valid
         #[arg(long, value_name = "TIME", default_value = "24h", value_parser = units::parse_duration)]
         overlap: Duration,
-        /// Lifetime of the new token, or `never`
+        /// Lifetime of the new secret, or `never`
         #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_lifetime)]
         expires: TokenLifetime,
     },
     /// Delete expired or revoked tokens from the list
     #[command(
-        after_help = "While a revoked token is listed, its user's jobs cannot submit other jobs. Cancel those jobs \
-                      first with `raftq token revoke --cancel-jobs`.\n\n\
+        after_help = "Deleting a token does not change the rights of its jobs, and you can no longer revoke or renew it.\n\n\
                       Examples:\n  raftq token delete k3f9x2ab"
     )]
     Delete {
@@ -220,7 +226,10 @@ async fn issue_token(context: &CliContext, request: TokenRequest, tenant: Option
         let edit = EditTokenRequest { tenant: Some(tenant), ..EditTokenRequest::default() };
         context.request(EditToken(secret.id().to_string())).body(&edit).send().await?;
     }
+    print_secret(context, &secret)
+}
 
+fn print_secret(context: &CliContext, secret: &Secret) -> CliResult {
     if context.output.is_json() {
         context.output.json(&json!({ "id": secret.id(), "token": secret.reveal() }))?;
     } else {
@@ -249,6 +258,12 @@ async fn list(context: &CliContext) -> CliResult {
     if context.output.is_terminal() && tenants.iter().any(Option::is_some) {
         headers.push("tenant");
         rows.iter_mut().zip(tenants).for_each(|(row, tenant)| row.push(tenant.as_deref().unwrap_or("-").to_owned()));
+    }
+
+    if context.output.is_terminal() && tokens.iter().any(|token| token.successor.is_some()) {
+        headers.push("successor");
+        let successors = tokens.iter().map(|token| token.successor.as_deref().unwrap_or("-").to_owned());
+        rows.iter_mut().zip(successors).for_each(|(row, successor)| row.push(successor));
     }
 
     context.output.rows(&headers, &rows)?;
@@ -328,31 +343,16 @@ async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
 }
 
 async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: TokenLifetime) -> CliResult {
-    let old = context.request(ListTokens).send().await?.tokens.into_iter().find(|record| &*record.token.id == id);
-    let Some(TokenRecord { token: old, tenant, purpose }) = old else {
-        return Err(CliError::usage(format!("token {id} not found; list the tokens with `raftq token list`")));
-    };
-    if purpose.is_some() {
-        let hint = "joined workers renew their own tokens, and `raftq cluster join-command` creates a new join token";
-        return Err(CliError::usage(format!("cannot renew token {id}: {hint}")));
-    }
-
-    let request = TokenRequest {
-        id: "".into(),
-        name: old.name,
-        user: Some(old.user),
-        roles: old.roles,
-        queues: old.queues,
-        speaks_for_others: old.speaks_for_others,
-        run_as: old.run_as,
-        sha256: "".into(),
+    crate::output::private_stdout::make_stdout_private()?;
+    let secret = Secret::draw();
+    let request = RenewRequest {
+        id: secret.id().into(),
+        sha256: secret.hexadecimal_digest().into(),
         expires_at: expires.expires_at(),
+        overlap_ms: u64::try_from(overlap.as_millis()).unwrap_or(u64::MAX),
     };
-    issue_token(context, request, tenant).await?;
-
-    let end = RevokeRequest { at: Some(time_from_now(overlap)), release: false };
-    context.request(RevokeToken(id.to_owned())).body(&end).send().await?;
-    Ok(ExitKind::Ok)
+    context.request(RenewToken(id.to_owned())).body(&request).send().await?;
+    print_secret(context, &secret)
 }
 
 #[cfg(test)]

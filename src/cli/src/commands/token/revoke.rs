@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
 use raftq_api::{
-    CancelRequest, RevokeRequest, TokenView,
+    CancelRequest, DependentWork, RevokeRequest, TokenView,
     endpoints::{ListSchedules, PauseSchedule, RevokeToken, ShowAuth},
     spec::exec_args::format_command_line,
 };
@@ -30,6 +30,9 @@ pub struct RevokeArgs {
     /// Cancel the user's jobs, including running jobs, and pause the user's schedules
     #[arg(long)]
     cancel_jobs: bool,
+    /// Let this token of the same user answer for the jobs and schedules [default: they lose their rights]
+    #[arg(long, value_name = "ID", value_parser = units::parse_name, conflicts_with_all = ["user", "cancel_jobs"])]
+    hand_over_to: Option<String>,
     /// Revoke all of this user's tokens. Implies --release and --cancel-jobs
     #[arg(long, value_name = "NAME", value_parser = units::parse_name, conflicts_with = "ids")]
     user: Option<String>,
@@ -55,20 +58,25 @@ pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     // Revoke this command's own token last, because the other requests need it.
     let auth = context.request(ShowAuth).send().await?;
     let own = auth.you.map(|you| you.token.to_string());
-    let (last, first): (Vec<_>, Vec<_>) = ids.iter().partition(|id| own.as_ref() == Some(*id));
-    revoke_tokens(context, &first, release).await?;
-    for user in &users {
-        if cancel_jobs {
-            stop_user_work(context, &tokens, user).await?;
-        } else if !keeps_token(&tokens, user, &ids) {
-            note_active_schedules(context, user).await?;
-        }
+    // Revoking the newest secret of a token also revokes the earlier ones.
+    let newest =
+        tokens.iter().find(|token| Some(&*token.id) == own.as_deref()).and_then(|own| own.successor.as_deref());
+    let is_own = |id: &&String| [own.as_deref(), newest].contains(&Some(id.as_str()));
+    let (mut last, first): (Vec<_>, Vec<_>) = ids.iter().partition(is_own);
+    last.retain(|id| Some(id.as_str()) == newest || ids.iter().all(|other| Some(other.as_str()) != newest));
+    let request = RevokeRequest { at: None, release, hand_over_to: args.hand_over_to.map(Into::into) };
+    let mut affected = revoke_tokens(context, &first, &request).await?;
+    for user in users.iter().filter(|_| cancel_jobs) {
+        stop_user_work(context, &tokens, user).await?;
     }
-    revoke_tokens(context, &last, release).await?;
+    affected.extend(revoke_tokens(context, &last, &request).await?);
+    for (id, work) in affected.iter().filter(|_| !cancel_jobs) {
+        note_dependent_work(context, id, work);
+    }
 
     if auth.mode != "require" && !ids.is_empty() {
         context.output.note(
-            "warning: tokens are not required, so the holder of a revoked token can still use the cluster; require \
+            "warning: tokens are not required, so the holder of a revoked token can still use the cluster without it; require \
              them with `raftq auth require`",
         );
     }
@@ -92,12 +100,6 @@ fn token_ids_of_user(tokens: &[TokenView], user: &str) -> Vec<String> {
     valid.iter().map(|token| token.id.to_string()).collect()
 }
 
-/// Returns whether the user has a token that is neither revoked nor in `revoked_ids`.
-fn keeps_token(tokens: &[TokenView], user: &str, revoked_ids: &[String]) -> bool {
-    let mut valid = tokens.iter().filter(|token| *token.user == *user && token.revoked_at.is_none());
-    valid.any(|token| !revoked_ids.contains(&token.id.to_string()))
-}
-
 /// Pauses the user's schedules first, so that they submit no jobs after the cancellation.
 async fn stop_user_work(context: &CliContext, tokens: &[TokenView], user: &str) -> Result<(), CliError> {
     let paused = pause_schedules(context, user).await?;
@@ -116,27 +118,42 @@ async fn stop_user_work(context: &CliContext, tokens: &[TokenView], user: &str) 
     Ok(())
 }
 
-async fn note_active_schedules(context: &CliContext, user: &str) -> Result<(), CliError> {
-    let active = user_schedules(context, user).await?;
-    if !active.is_empty() {
-        let names = active.join(", ");
+fn note_dependent_work(context: &CliContext, id: &str, work: &DependentWork) {
+    let mut parts = Vec::new();
+    if work.job_count > 0 || work.is_partial {
+        let ids: Vec<String> = work.jobs.iter().map(ToString::to_string).collect();
+        let more = if work.job_count > work.jobs.len() as u64 || work.is_partial { ", ..." } else { "" };
+        let at_least = if work.is_partial { "at least " } else { "" };
+        parts.push(format!("{at_least}{} ({}{more})", pluralize(work.job_count, "unfinished job"), ids.join(", ")));
+    }
+    if !work.schedules.is_empty() {
+        parts.push(format!("{} ({})", pluralize(work.schedules.len() as u64, "schedule"), work.schedules.join(", ")));
+    }
+
+    if !parts.is_empty() {
         context.output.note(&format!(
-            "these schedules of {user} stay active: {names}; to stop them too: raftq token revoke --user {}",
-            format_command_line([user])
+            "this work of token {id} keeps running, but can no longer call raftq or submit jobs: {}; restore its rights \
+             with `raftq token revoke {id} --hand-over-to OTHER`, or stop all of its user's work with --cancel-jobs",
+            parts.join(" and ")
         ));
     }
-    Ok(())
 }
 
-async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> Result<(), CliError> {
+/// Returns the work that has lost its rights, by token.
+async fn revoke_tokens<'a>(
+    context: &CliContext,
+    ids: &[&'a String],
+    request: &RevokeRequest,
+) -> Result<Vec<(&'a String, DependentWork)>, CliError> {
+    let mut affected = Vec::new();
     for id in ids {
-        let request = RevokeRequest { at: None, release };
-        context.request(RevokeToken((*id).clone())).body(&request).send().await?;
+        let revoked = context.request(RevokeToken((*id).clone())).body(request).send().await?;
+        affected.extend(revoked.work.map(|work| (*id, work)));
         if context.output.is_terminal() {
             context.output.line(&format!("Revoked token {id}."))?;
         }
     }
-    Ok(())
+    Ok(affected)
 }
 
 /// Returns the user's schedules that are not paused.

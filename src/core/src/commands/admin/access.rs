@@ -11,12 +11,14 @@ use raftq_types::{
     spec::validate::check_token_permissions,
 };
 
-use super::join;
+use super::{join, succession};
 use crate::{context::ApplyContext, rows::keys};
 
 pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> CommandResponse {
+    context.state.preserve_tokens_at_upgrade();
     let changed = match change {
         TokenChange::Create { id, token } => create(context, id, token),
+        TokenChange::Revoke { id } if has_successor(context, id) => revoke(context, id),
         TokenChange::Revoke { id } => for_lineage(context, id, revoke),
         TokenChange::Expire { id, at } => join::check_expiry(context, id).and_then(|()| {
             edit(context, id, |token| {
@@ -26,6 +28,8 @@ pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> Command
         TokenChange::Forget { id } => forget(context, id),
         TokenChange::Edit { id, edit } => for_lineage(context, id, |context, id| edit_rights(context, id, edit)),
         TokenChange::Join(change) => join::change(context, change),
+        TokenChange::Renew { id, renewal } => succession::renew(context, id, renewal),
+        TokenChange::HandOver { id, to } => succession::hand_over(context, id, to),
     };
     match changed {
         Ok(()) => {
@@ -36,24 +40,28 @@ pub fn change_token(context: &mut ApplyContext, change: &TokenChange) -> Command
     }
 }
 
-/// Changes a token, and the other tokens of the same joined worker. Otherwise, a predecessor or a successor of the
-/// token could undo the change by renewing itself.
+/// Revoking such a token ends only its own secret.
+fn has_successor(context: &ApplyContext, id: &TokenId) -> bool {
+    context.state.access.tokens.get(id).is_some_and(|token| token.successor.is_some())
+}
+
+/// Changes a token with all of its secrets. Those of a joined worker could otherwise undo the change by a renewal.
 fn for_lineage(
     context: &mut ApplyContext,
     id: &TokenId,
     change: impl Fn(&mut ApplyContext, &TokenId) -> Result<(), Refusal>,
 ) -> Result<(), Refusal> {
     change(context, id)?;
-    join::other_worker_tokens(context, id).iter().try_for_each(|other| change(context, other))
+
+    let mut others = succession::secrets_of(context, context.state.access.tokens[id].identity(id));
+    others.retain(|other| other != id);
+    others.extend(join::other_worker_tokens(context, id));
+    others.iter().try_for_each(|other| change(context, other))
 }
 
 fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
     check(id, new)?;
-    let tokens = &context.state.access.tokens;
-    if tokens.contains_key(id) {
-        return Err(StateCause::TokenExists { name: (&**id).into() }.into());
-    }
-    join::make_room(context, &new.user)?;
+    check_new_id(context, id, &new.user)?;
 
     let NewToken { name, user, roles, queues, speaks_for_others, run_as, digest, expires_at } = new.clone();
     let created_at = context.wall();
@@ -73,9 +81,20 @@ fn create(context: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<()
         created_by,
         tenant: None,
         purpose: TokenPurpose::General,
+        first: None,
+        successor: None,
     };
     store(context, id, token);
     Ok(())
+}
+
+/// Checks that a new token of `user` can have this ID, and makes room for it.
+pub(super) fn check_new_id(context: &mut ApplyContext, id: &TokenId, user: &str) -> Result<(), Refusal> {
+    check_id(id)?;
+    if context.state.access.tokens.contains_key(id) {
+        return Err(StateCause::TokenExists { name: (&**id).into() }.into());
+    }
+    join::make_room(context, user)
 }
 
 pub(super) fn check_id(id: &str) -> Result<(), Refusal> {
@@ -109,7 +128,7 @@ pub(super) fn check_queues(queues: &[Arc<str>]) -> Result<(), Refusal> {
     })
 }
 
-fn revoke(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
+pub(super) fn revoke(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
     let now = context.wall();
     edit(context, id, |token| token.revoked_at = token.revoked_at.or(Some(now)))
 }
@@ -152,16 +171,11 @@ fn forget(context: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
     if token.state_at(context.wall()) == TokenValidity::Valid {
         return Err(StateCause::TokenStillValid { name: (&**id).into() }.into());
     }
-    remove(context, id);
+    context.state.remove_token(id);
     Ok(())
 }
 
-pub(super) fn remove(context: &mut ApplyContext, id: &TokenId) {
-    context.state.access.tokens.remove(id);
-    context.state.changes.delete(keys::Token(id.clone()));
-}
-
-fn unknown(id: &TokenId) -> Refusal {
+pub(super) fn unknown(id: &TokenId) -> Refusal {
     Refusal::NoToken { id: (&**id).into() }
 }
 

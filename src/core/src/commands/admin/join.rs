@@ -13,7 +13,7 @@ use raftq_types::{
     refusal::{Refusal, StateCause},
 };
 
-use super::access::{check_id, check_queues, remove, store};
+use super::access::{check_id, check_queues, store};
 use crate::context::ApplyContext;
 
 pub fn change(context: &mut ApplyContext, change: &JoinChange) -> Result<(), Refusal> {
@@ -75,7 +75,7 @@ pub(super) fn make_room(context: &mut ApplyContext, user: &str) -> Result<(), Re
         let departed = context.state.departed_worker_tokens(context.wall()).filter(|(_, token)| *token.user != *user);
         let oldest = departed.min_by_key(|(_, token)| token.revoked_at.or(token.expires_at)).map(|(id, _)| id.clone());
         if let Some(id) = oldest {
-            remove(context, &id);
+            context.state.remove_token(&id);
         }
     }
     check_count("tokens", context.state.access.tokens.len() + 1, limits::TOKENS_MAX)
@@ -121,7 +121,7 @@ fn renew_worker(
     }
 
     for id in &obsolete {
-        remove(context, id);
+        context.state.remove_token(id);
     }
     Ok(())
 }
@@ -157,6 +157,8 @@ fn from_seed(context: &ApplyContext, seed: &TokenSeed, name: &str, user: &str, p
         created_by: Arc::clone(&context.principal),
         tenant: None,
         purpose,
+        first: None,
+        successor: None,
     }
 }
 

@@ -8,11 +8,12 @@
 //!
 //! No job runs without its limits. A job cannot name a group that has no limit, and a removed limit stays until no live
 //! job names it. An operator's value always applies, and otherwise the strictest value that a job has requested since
-//! the group last had no pending jobs.
+//! the group last had no pending jobs. A job changes no value that applies to queues outside its grant.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
+    access::{AuthMode, denial::ALL_QUEUES},
     applied::{CommandResponse, Effect},
     command::LimitChange,
     job::{JobShape, Spec},
@@ -27,6 +28,9 @@ use crate::{
     rows::{LimitGroup, LimitSource},
     state::State,
 };
+
+/// A group that more queues have used counts as a group of all queues.
+const RECORDED_QUEUES_MAX: usize = 16;
 
 pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
     if !context.state.rules().unbounded_classes && change.max.flatten().is_some() {
@@ -151,6 +155,37 @@ pub fn check_defined(state: &State, spec: &Spec, planned: &BTreeSet<Arc<str>>) -
     }
 }
 
+/// Rejects a spec that requests another value for a group which it may not change.
+pub fn check_scope(state: &State, spec: &Spec) -> Result<(), Refusal> {
+    for (name, max) in &spec.limits {
+        let Some(group) = state.limits.get(name).filter(|_| !may_change(state, spec, name)) else { continue };
+        let has_other_max = max.is_some() && *max != group.max && group.sources.max != LimitSource::Operator;
+        let rate = spec.rates.get(name).copied();
+        let has_other_rate = rate.is_some() && rate != group.rate && group.sources.rate != LimitSource::Operator;
+        if has_other_max || has_other_rate {
+            return Err(StateCause::LimitOfOtherQueues { name: (&**name).into() }.into());
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether the spec's grant includes all queues that use the group.
+fn may_change(state: &State, spec: &Spec, name: &str) -> bool {
+    let grant = spec.grant.as_ref().filter(|_| state.access.mode == AuthMode::Require);
+    grant.zip(state.limits.get(name)).is_none_or(|(grant, group)| group.queues.iter().all(|queue| grant.reaches(queue)))
+}
+
+fn record_queue(group: &mut LimitGroup, queue: &Arc<str>) {
+    if group.queues.iter().any(|known| known == queue || **known == *ALL_QUEUES) {
+        return;
+    }
+    group.queues = if group.queues.len() < RECORDED_QUEUES_MAX {
+        group.queues.iter().chain([queue]).cloned().collect()
+    } else {
+        [ALL_QUEUES.into()].into()
+    };
+}
+
 /// Lets a new job replace the values of earlier jobs in its idle groups, where no job still relies on them. Failed jobs
 /// do not count, or one of them would preserve an outdated value until somebody deletes it.
 pub fn redefine_idle_groups(state: &mut State, spec: &Spec) {
@@ -184,13 +219,19 @@ pub fn create_for_spec(state: &mut State, spec: &Spec) {
         let rate = spec.rates.get(name).copied();
         let is_reference = declared_groups(spec).all(|declared| declared != name);
         let pins = is_reference && state.limits.explicit_count() < limits::LIMIT_GROUPS_MAX;
+        let records_queue = spec.grant.is_some() && state.access.mode == AuthMode::Require;
+        // A revived job has not passed `check_scope` with the group's current values.
+        let tightens = may_change(state, spec, name);
 
         state.edit_limit(name, |group| {
             group.is_implicit = !group.is_defined() || (group.is_implicit && !pins);
-            if group.sources.max != LimitSource::Operator {
+            if records_queue {
+                record_queue(group, &spec.queue);
+            }
+            if tightens && group.sources.max != LimitSource::Operator {
                 group.max = group.max.into_iter().chain(*max).min();
             }
-            if group.sources.rate != LimitSource::Operator {
+            if tightens && group.sources.rate != LimitSource::Operator {
                 group.rate = group.rate.into_iter().chain(rate).reduce(Rate::within);
             }
 

@@ -9,3 +9,4 @@ pub mod pause;
 pub mod pool;
 pub mod restore;
 pub mod settings;
+mod succession;

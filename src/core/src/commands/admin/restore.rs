@@ -18,7 +18,7 @@ use crate::{
         lease::{expire, touch},
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, wake},
-    rows::{RowReader, keys},
+    rows::RowReader,
     state::State,
 };
 
@@ -76,10 +76,11 @@ impl State {
         outcome
     }
 
-    /// Removes the tokens that the backup contained. The authentication mode is unchanged.
+    /// Removes the tokens that the backup contained. The authentication mode and the jobs' grants are unchanged.
     pub fn drop_tokens(&mut self) {
-        for id in std::mem::take(&mut self.access.tokens).into_keys() {
-            self.changes.delete(keys::Token(id));
+        self.preserve_tokens_at_upgrade();
+        for id in self.access.tokens.keys().cloned().collect::<Vec<_>>() {
+            self.remove_token(&id);
         }
     }
 }

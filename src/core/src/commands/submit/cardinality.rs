@@ -48,6 +48,7 @@ impl NewNames {
         let limit_groups = new_limits(state, spec);
         check_limits(state, &self.limits, &limit_groups)?;
         limit::check_defined(state, spec, &self.declared_limits)?;
+        limit::check_scope(state, spec)?;
 
         let group = shape.resource_group.as_ref().filter(|group| !state.learned.contains_key(*group));
         let existing = state.learned.len();

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::{TokenId, denial::Denial},
+    access::denial::Denial,
     applied::Submitted,
     command::BatchItem,
     feature_level::Rules,
@@ -18,6 +18,7 @@ use crate::{
     commands::submit::{self, deferred_children},
     context::{ApplyContext, batches::Parent},
     migrate::replay,
+    query::grants::GrantUse,
     rows::keys,
 };
 
@@ -51,7 +52,7 @@ pub fn submit(
 
     let spec = context.spec(parent).expect("a live job has a spec");
     context.with_parent(Parent::Finishing(parent), |context| {
-        context.with_credential_of(&spec, |context| submit_authorized(context, parent, jobs, policy))
+        context.with_rights_of(&spec, GrantUse::Credential, |context| submit_authorized(context, parent, jobs, policy))
     })
 }
 
@@ -207,9 +208,7 @@ struct InheritedDefaults {
     reasons: Vec<Reason>,
     /// Inherited since feature level 5.
     submitted_by: Option<Box<str>>,
-    tenant: Option<Arc<str>>,
-    forced_user: Option<Arc<str>>,
-    token: Option<TokenId>,
+    spec: Arc<Spec>,
 }
 
 impl InheritedDefaults {
@@ -223,15 +222,7 @@ impl InheritedDefaults {
 
         let submitted_by = spec.submitted_by.clone().filter(|_| context.state.rules().children_belong_to_submitter);
         let priority = job.current_op().priority;
-        Self {
-            id,
-            priority,
-            reasons,
-            submitted_by,
-            tenant: spec.tenant.clone(),
-            forced_user: spec.forced_user.clone(),
-            token: spec.token.clone(),
-        }
+        Self { id, priority, reasons, submitted_by, spec }
     }
 
     fn inherit(&self, mut spec: Arc<Spec>) -> Arc<Spec> {
@@ -244,9 +235,8 @@ impl InheritedDefaults {
         if child.submitted_by.is_none() {
             child.submitted_by.clone_from(&self.submitted_by);
         }
-        child.tenant = child.tenant.take().or_else(|| self.tenant.clone());
-        child.forced_user.clone_from(&self.forced_user);
-        child.token.clone_from(&self.token);
+        child.tenant = child.tenant.take().or_else(|| self.spec.tenant.clone());
+        child.copy_grant(&self.spec);
         child.comment.get_or_insert_with(|| format!("submitted by job {}", self.id).into());
         spec
     }

@@ -30,7 +30,7 @@ use crate::{
     commands::submit::{self, environment},
     context::{ApplyContext, batches::Parent},
     migrate::replay,
-    query::deferred_children::next_parent,
+    query::{deferred_children::next_parent, grants::GrantUse},
     rows::keys,
 };
 
@@ -97,7 +97,7 @@ pub fn submit_next(context: &mut ApplyContext) {
     if context.state.rules().deferred_children_are_reauthorized {
         let first = jobs.first().expect("a list of deferred children is not empty");
         context.with_parent(Parent::Deferred(parent), |context| {
-            context.with_credential_of(first, |context| submit_part(context, parent, op, &jobs));
+            context.with_rights_of(first, GrantUse::Credential, |context| submit_part(context, parent, op, &jobs));
         });
         return context.batches().release_deferred_children(parent);
     }

@@ -20,7 +20,7 @@ use crate::{
 /// A client without a token sends no user, and may well be the same person as any other.
 const ANONYMOUS: &str = "anonymous";
 
-/// Gives each job its tenant's own key, if another tenant has its derived key.
+/// Gives each job its tenant's own key, if another tenant has its derived key. Likewise for the queue of a call.
 pub fn separate_tenants<'a>(
     context: &ApplyContext,
     jobs: &'a [BatchItem],
@@ -32,10 +32,14 @@ pub fn separate_tenants<'a>(
     }
 
     let mut first_owners = BTreeMap::new();
+    let mut first_calls = BTreeMap::new();
     for (position, job) in jobs.iter().enumerate() {
         let Ok(spec) = job else { continue };
-        let Some(key) = spec.unique.as_ref().filter(|key| is_derived(key) || may_be_call_key(key)) else { continue };
-        if matches!(spec.origin, Some(Origin::Rerun(_))) {
+        let Some(key) = spec.unique.as_ref().filter(|_| !matches!(spec.origin, Some(Origin::Rerun(_)))) else {
+            continue;
+        };
+        let call_key = spec.call_key().filter(|_| context.state.rules().queues_separate_applications);
+        if !(call_key.is_some() || is_derived(key) || may_be_call_key(key)) {
             continue;
         }
 
@@ -43,6 +47,16 @@ pub fn separate_tenants<'a>(
         // whenever it is free, or signals would not find the job.
         let minds_finished = is_derived(key) || spec.on_conflict.unwrap_or(default_policy) == OnConflict::SkipSucceeded;
         let owner = owner_of(context, spec);
+        if let Some(call_key) = call_key {
+            let (first, first_queue) = first_calls.entry(call_key).or_insert_with(|| (owner.clone(), &spec.queue));
+            let is_taken = **first_queue != spec.queue || !owner.has_tenant_of(first, context.state);
+            let own = owner.call_key((context.state, context.rows), (call_key, &spec.queue), minds_finished, is_taken);
+            if own != *key {
+                separated.to_mut()[position] = Ok(Arc::new(Spec { unique: Some(own), ..Spec::clone(spec) }));
+            }
+            continue;
+        }
+
         match owner.separate_key(context.state, context.rows, key, minds_finished, first_owners.get(key)) {
             Some(own) => separated.to_mut()[position] = Ok(Arc::new(Spec { unique: Some(own), ..Spec::clone(spec) })),
             None => drop(first_owners.entry(key).or_insert(owner)),

@@ -11,13 +11,16 @@ use raftq_types::{
     cycles,
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Job, OnConflict, Spec},
+    job::{Job, OnConflict, Origin, Spec},
     refusal::Refusal,
     template::JobTemplate,
 };
 
 use crate::{
-    commands::submit::{ambiguity, cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
+    commands::{
+        edit::runs_same_work,
+        submit::{ambiguity, cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
+    },
     context::ApplyContext,
     query::{deferred_children::reserved_capacity, resubmitted_list::LineOutcome},
 };
@@ -170,6 +173,7 @@ impl<'a> BatchPlanner<'a, '_> {
     ) -> Result<JobPlan, Refusal> {
         let context = self.context;
         context.view().authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+        check_rerun(context, spec)?;
 
         // The key is checked before the capacity, so that a full cluster still accepts a job that it already has.
         let holder = spec.unique.as_ref().and_then(|unique| context.state.indexes.job_with_unique_key(unique));
@@ -288,10 +292,29 @@ impl<'a> BatchPlanner<'a, '_> {
     }
 }
 
+/// A rerun has the grant of its original, so changing what it runs is an edit of that job.
+fn check_rerun(context: &ApplyContext, copy: &Spec) -> Result<(), Refusal> {
+    let Some(Origin::Rerun(id)) = copy.origin else { return Ok(()) };
+    if context.rights.is_none() || !context.state.rules().jobs_store_grants {
+        return Ok(());
+    }
+
+    context.view().check_relation(id)?;
+    let original = context.spec(id).ok_or(Refusal::NotFound { id })?;
+    if original.ops.len() == copy.ops.len() && runs_same_work(&original, copy) {
+        return Ok(());
+    }
+    context.view().check_author(&original, original.submitted_by.as_deref())
+}
+
 /// Returns the spec as a new job stores it: with its submitter and tenant, and without the options of the submission.
-fn stored_form(context: &ApplyContext, spec: Arc<Spec>) -> Arc<Spec> {
-    let mut spec = with_submitter(spec, &context.principal);
-    context.apply_token_tenant(&mut spec);
+fn stored_form(context: &ApplyContext, mut spec: Arc<Spec>) -> Arc<Spec> {
+    // A rerun and a schedule's run take nothing from whoever asks for them.
+    let is_copy = spec.schedule.is_some() || matches!(spec.origin, Some(Origin::Rerun(_)));
+    if !(is_copy && spec.submitted_by.is_some() && context.state.rules().jobs_store_grants) {
+        spec = with_submitter(spec, &context.principal);
+        context.apply_token_tenant(&mut spec);
+    }
 
     // The log entry shares the spec, so a write would copy it even if nothing changed.
     let lacks_tenant = context.state.rules().tenants && spec.tenant.is_none() && spec.submitted_by.is_some();

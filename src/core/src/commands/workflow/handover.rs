@@ -25,6 +25,7 @@ use crate::{
     },
     context::{ApplyContext, authorized_job::AuthorizedJob, batches::Parent},
     migrate::rows::signal_queues,
+    query::grants::GrantUse,
     rows::keys,
 };
 
@@ -185,11 +186,9 @@ fn held_key(context: &ApplyContext, job: &Job) -> Option<Arc<str>> {
 }
 
 fn submit_successor(context: &mut ApplyContext, id: JobId, spec: Spec) -> Result<JobId, Refusal> {
-    let submitter = spec.submitted_by.clone();
-    let token = spec.token.clone();
     let spec = Arc::new(Spec { on_conflict: None, ..spec });
-    let submitted = context.with_permissions_of(submitter.as_deref(), token.as_ref(), |context| {
-        submit::submit_in_place_of(context, id, spec)
+    let submitted = context.with_rights_of(&spec, GrantUse::Submitter, |context| {
+        submit::submit_in_place_of(context, id, Arc::clone(&spec))
     })?;
     Ok(submitted.id)
 }

@@ -58,6 +58,7 @@ pub fn continue_spec(old: &Spec, new: Spec, stated: &BTreeSet<StatedOption>) -> 
         tenant: new.tenant,
         forced_user: new.forced_user,
         token: new.token,
+        grant: new.grant,
 
         // The handover passes these on, because they identify the work.
         groups: new.groups,

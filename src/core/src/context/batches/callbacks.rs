@@ -75,8 +75,11 @@ impl Batches<'_, '_> {
             let of_ahead = places.into_iter().map(|place| self.batch(place.batch));
             batches.extend(of_ahead.filter(|batch| batch.group == *group && batch.run_key.is_some()));
 
-            batches
-                .retain(|batch| own.as_ref().is_none_or(|own| self.context.state.may_change_batch(&batch.owner, own)));
+            batches.retain(|batch| {
+                own.as_ref().is_none_or(|own| {
+                    self.context.state.may_change_batch(self.rows, &batch.owner, batch.last_member, own)
+                })
+            });
             bindings.extend(batches.into_iter().map(|batch| (group.clone(), batch.id)));
         }
 
@@ -186,7 +189,7 @@ impl Batches<'_, '_> {
         for id in batches {
             let batch = self.batch(*id);
             let may_change = *batch.owner == *SHARED_OWNER
-                || user.is_none_or(|user| self.context.state.may_change_batch(user, &batch));
+                || user.is_none_or(|user| self.context.state.may_change_batch(self.rows, user, Some(callback), &batch));
             if may_change && batch.last_member > Some(JobId(0)) && batch.last_callback < Some(callback) {
                 let is_ambiguous = batch.is_ambiguous && batch.last_member > Some(callback);
                 self.save_batch(Batch { has_ended: true, last_callback: Some(callback), is_ambiguous, ..batch });

@@ -17,3 +17,4 @@ pub mod settle;
 pub mod source_tables;
 pub mod start_failure;
 pub mod starvation;
+pub mod submitter;

@@ -115,7 +115,9 @@ fn denial_text(denial: &Denial) -> String {
         }
         Denial::OtherHolder => "another user's token holds this lease".to_owned(),
         Denial::Anonymous => "this cluster requires a token".to_owned(),
-        Denial::LeaseEnded | Denial::SubmitterTokenEnded => Refusal::Denied(denial.clone()).to_string(),
+        Denial::LeaseEnded | Denial::SubmitterTokenEnded | Denial::WiderGrant | Denial::UnrelatedJob { .. } => {
+            Refusal::Denied(denial.clone()).to_string()
+        }
     }
 }
 

@@ -5,3 +5,4 @@ pub mod group_members;
 mod progress;
 pub mod search_backfill;
 pub mod signal_queues;
+pub mod user_tokens;

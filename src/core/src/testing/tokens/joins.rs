@@ -160,3 +160,16 @@ fn new_token_at_the_limit_evicts_only_departed_workers() {
     let remaining: Vec<&str> = worker_tokens(&replica).iter().map(|(id, _)| *id).collect();
     assert_eq!(remaining, ["machinea", "machineb", "machinec", "machinef"]);
 }
+
+#[test]
+fn renew_of_a_join_token_is_rejected() {
+    let mut replica = replica();
+    let create = JoinChange::CreateJoinToken { token: seed("workersa"), purpose: TokenPurpose::JoinWorker };
+    assert!(is_done(&mut replica, create));
+    let renewal =
+        raftq_types::command::Renewal { id: "bbbbbbbb".into(), digest: [1; 32], expires_at: None, overlap_ms: 0 };
+
+    let renew = TokenChange::Renew { id: "workersa".into(), renewal: Box::new(renewal) };
+
+    assert!(matches!(apply_command(&mut replica, Command::Token(renew)), CommandResponse::Refused(_)));
+}

@@ -11,8 +11,10 @@ mod schedules;
 mod scope;
 mod shared_names;
 
+use std::sync::Arc;
+
 use raftq_types::{
-    access::{AuthMode, Role, Roles, denial::Denial},
+    access::{AuthMode, Role, Roles, denial::Denial, grant::Grant},
     applied::{CommandResponse, Effect},
     command::{
         Autoarchive, CancelHow, Claim, ClaimTarget, Command, Definition, EntryClocks, IdempotencyKey, JobEdit,
@@ -57,7 +59,22 @@ fn token(replica: &mut TestReplica, name: &str, roles: &[Role], queues: &[&str])
 }
 
 fn by(replica: &mut TestReplica, name: &str, command: Command) -> CommandResponse {
-    replica.apply(name, None, Command::As(name.into(), Box::new(command))).answers.remove(0)
+    let command = with_token(replica, name, command);
+    replica.apply(name, None, command).answers.remove(0)
+}
+
+/// Attaches a token to a command as a node does.
+fn with_token(replica: &TestReplica, id: &str, mut command: Command) -> Command {
+    let id: Arc<str> = id.into();
+    let token = replica.state.access().tokens.get(&id).filter(|_| replica.state.rules().jobs_store_grants);
+    let grant = token.map(|token| Arc::new(Grant::of_token(&id, token)));
+    let store = |spec: &mut Arc<Spec>| Arc::make_mut(spec).grant.clone_from(&grant);
+    match &mut command {
+        Command::Submit { jobs, .. } => jobs.iter_mut().flatten().for_each(store),
+        Command::Schedule(ScheduleChange::Put { definition, .. }) => store(&mut definition.spec),
+        _ => {}
+    }
+    Command::As(id, Box::new(command))
 }
 
 fn spec(queue: &str) -> Spec {
@@ -216,9 +233,10 @@ fn only_admins_create_tokens_and_retry_is_idempotent() {
         assert_eq!(replica.apply("root", key(), revoke.clone()).answers, [CommandResponse::Done]);
     }
 
-    // No request is denied while tokens are not required.
+    // No valid token is denied while tokens are not required.
+    token(&mut replica, "bbbbbbbb", &[Role::Operate], &[]);
     assert_eq!(apply_command(&mut replica, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
-    assert_eq!(by(&mut replica, "aaaaaaaa", off), CommandResponse::Done);
+    assert_eq!(by(&mut replica, "bbbbbbbb", off), CommandResponse::Done);
 }
 
 #[test]

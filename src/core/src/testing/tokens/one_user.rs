@@ -37,7 +37,8 @@ fn token_of(replica: &mut TestReplica, user: &str, id: &str, roles: &[Role], que
 
 /// Sends a command as `ann` with the given token, and returns the response.
 fn by_ann(replica: &mut TestReplica, id: &str, key: Option<IdempotencyKey>, command: Command) -> CommandResponse {
-    replica.apply("ann", key, Command::As(id.into(), Box::new(command))).answers.remove(0)
+    let command = with_token(replica, id, command);
+    replica.apply("ann", key, command).answers.remove(0)
 }
 
 fn revoke(replica: &mut TestReplica, id: &str) {
@@ -92,34 +93,7 @@ fn child(replica: &mut TestReplica, queue: &str) -> Result<(), Refusal> {
 }
 
 #[test]
-fn child_jobs_use_scope_of_valid_user_token() {
-    let mut replica = replica();
-    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
-    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
-    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &["test"]);
-    for _ in 0..5 {
-        submitted(by_ann(&mut replica, "aaaaaaaa", None, submission("build")));
-    }
-    assert_eq!(child(&mut replica, "prod"), Ok(()));
-
-    revoke(&mut replica, "aaaaaaaa");
-    assert!(matches!(child(&mut replica, "prod"), Err(Refusal::Field { .. })));
-    assert_eq!(child(&mut replica, "test"), Ok(()));
-
-    revoke(&mut replica, "bbbbbbbb");
-    assert!(matches!(child(&mut replica, "test"), Err(Refusal::Field { .. })), "none of her tokens is valid");
-
-    for id in ["aaaaaaaa", "bbbbbbbb"] {
-        assert_eq!(
-            apply_command(&mut replica, Command::Token(TokenChange::Forget { id: id.into() })),
-            CommandResponse::Done
-        );
-    }
-    assert_eq!(child(&mut replica, "prod"), Ok(()), "nothing is known of her any more");
-}
-
-#[test]
-fn child_jobs_of_tokenless_users_use_gateway_scope() {
+fn child_jobs_of_a_gateways_user_have_its_scope() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
     token_of(&mut replica, "gateway", "gggggggg", &[Role::Submit], &["build", "test"]);
@@ -141,23 +115,6 @@ fn fail(replica: &mut TestReplica, job: JobId) {
     let report = Box::default();
     let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
     apply_command(replica, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None });
-}
-
-#[test]
-fn failure_hook_is_limited_to_submitter_scope() {
-    let mut replica = replica();
-    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
-
-    for (queue, is_run) in [("default", false), ("build", true)] {
-        let policy = RunPolicy { on_failure: FailureRule::KeepAndRun("x".into()), ..RunPolicy::for_ops(1) };
-        let failed = submitted(by(&mut replica, "aaaaaaaa", submission_of(Spec { policy, ..spec("build") })));
-        fail(&mut replica, failed);
-        let notice = *replica.state.notices().keys().next().expect("it is to be told");
-        let job = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec(queue) };
-        apply_command(&mut replica, Command::Tell(vec![Notification { notice, job: Some(job.into()) }]));
-        assert!(replica.state.notices().is_empty());
-        assert_eq!(replica.state.counters().last_job > failed, is_run, "{queue}");
-    }
 }
 
 #[test]
@@ -230,10 +187,9 @@ fn finished_lease_retains_user_as_long_as_its_attempt() {
     }
 }
 
-/// Submits a parent with ann's token `aaaaaaaa`, which a node would record in the spec.
+/// Submits a parent with ann's token `aaaaaaaa`.
 fn submit_parent(replica: &mut TestReplica) {
-    let parent = Spec { token: Some("aaaaaaaa".into()), ..spec("build") };
-    submitted(by_ann(replica, "aaaaaaaa", None, submission_of(parent)));
+    submitted(by_ann(replica, "aaaaaaaa", None, submission("build")));
 }
 
 /// Claims a parent and finishes it with this child. Returns whether the finish is accepted.
@@ -304,12 +260,12 @@ fn accepts_step(replica: &mut TestReplica, queue: &str) -> bool {
 }
 
 #[test]
-fn workflow_children_keep_the_scope_of_the_submitting_token_after_a_rotation() {
+fn workflow_children_have_only_the_rights_of_the_submitting_token() {
     let mut replica = replica();
     token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
     token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test-*"]);
-    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &["prod", "test-1"]);
-    for _ in 0..6 {
+    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
+    for _ in 0..4 {
         submit_parent(&mut replica);
     }
 
@@ -317,12 +273,79 @@ fn workflow_children_keep_the_scope_of_the_submitting_token_after_a_rotation() {
     assert!(!accepts_step(&mut replica, "prod"), "only her other token has this queue");
 
     revoke(&mut replica, "aaaaaaaa");
-    assert!(accepts_step(&mut replica, "test-1"), "both tokens have this queue");
-    assert!(!accepts_step(&mut replica, "test-2"), "only the revoked token has this queue");
-    assert!(!accepts_step(&mut replica, "prod"), "a revocation adds no queue");
+    assert!(!accepts_step(&mut replica, "test-2"));
+
+    apply_command(&mut replica, Command::Token(TokenChange::Forget { id: "aaaaaaaa".into() }));
+    assert!(!accepts_step(&mut replica, "test-2"));
+}
+
+#[test]
+fn workflow_from_before_grants_keeps_the_rights_that_it_had_at_the_upgrade() {
+    let mut replica = replica();
+    replica.state.set_level(FeatureLevel(16));
+    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test"]);
+    for _ in 0..4 {
+        submit_parent(&mut replica);
+    }
+    replica.state.set_level(FeatureLevel::NEWEST);
+
+    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Submit], &[]);
+    assert!(accepts_step(&mut replica, "test"));
+    assert!(!accepts_step(&mut replica, "prod"), "a later token adds nothing");
+
+    revoke(&mut replica, "aaaaaaaa");
+    assert!(!accepts_step(&mut replica, "test"), "her only token at the upgrade answers for the job");
+}
+
+#[test]
+fn job_whose_token_was_revoked_before_grants_keeps_only_its_steps() {
+    let mut replica = replica();
+    replica.state.set_level(FeatureLevel(16));
+    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+    for id in ["aaaaaaaa", "bbbbbbbb", "cccccccc"] {
+        token_of_ann(&mut replica, id, &[Role::Submit], &[]);
+    }
+    let parent = Spec { token: Some("aaaaaaaa".into()), ..spec("build") };
+    for _ in 0..2 {
+        submitted(by_ann(&mut replica, "aaaaaaaa", None, submission_of(parent.clone())));
+    }
+    revoke(&mut replica, "aaaaaaaa");
+    replica.state.set_level(FeatureLevel::NEWEST);
 
     revoke(&mut replica, "bbbbbbbb");
-    assert!(!accepts_step(&mut replica, "test-1"), "none of her tokens is valid");
+
+    assert!(!accepts_child(&mut replica, spec("test")));
+    assert!(accepts_step(&mut replica, "test"), "neither of her other tokens answers for it alone");
+}
+
+#[test]
+fn job_may_change_batch_of_other_user_only_with_its_own_role_operate() {
+    let mut replica = replica();
+    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);
+    token_of_ann(&mut replica, "bbbbbbbb", &[Role::Operate], &[]);
+    apply_command(&mut replica, submission_of(Spec { groups: ["g".into()].into(), ..spec("build") }));
+    let batch = replica.state.current_batches(&replica.rows, &"g".into()).remove(0);
+
+    for (id, is_allowed) in [("aaaaaaaa", false), ("bbbbbbbb", true)] {
+        let job = submitted(by_ann(&mut replica, id, None, submission("build")));
+        assert_eq!(replica.state.may_change_batch(&replica.rows, "ann", Some(job), &batch), is_allowed, "{id}");
+    }
+}
+
+#[test]
+fn workflow_whose_token_was_deleted_before_grants_keeps_only_its_queue() {
+    let mut replica = replica();
+    replica.state.set_level(FeatureLevel(16));
+    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+    let parent = Spec { token: Some("aaaaaaaa".into()), ..spec("build") };
+    for _ in 0..2 {
+        replica.apply("ann", None, submission_of(parent.clone()));
+    }
+    replica.state.set_level(FeatureLevel::NEWEST);
+
+    assert!(!accepts_step(&mut replica, "prod"));
+    assert!(accepts_step(&mut replica, "build"));
 }
 
 #[test]
@@ -336,8 +359,8 @@ fn failure_hook_is_limited_to_the_submitting_token() {
         let failed = submitted(by_ann(&mut replica, id, None, submission_of(Spec { policy, ..spec("build") })));
         fail(&mut replica, failed);
         let notice = *replica.state.notices().keys().next().expect("it is to be told");
-        let job = Spec { submitted_by: Some("ann".into()), token: Some(id.into()), ..spec("default") };
-        assert_eq!(replica.state.access().can_submit(Some("ann"), job.token.as_ref(), "default"), is_run, "{id}");
+        let grant = Some(Arc::new(Grant::of_token(&id.into(), &replica.state.access().tokens[id])));
+        let job = Spec { submitted_by: Some("ann".into()), grant, ..spec("default") };
 
         apply_command(&mut replica, Command::Tell(vec![Notification { notice, job: Some(job.into()) }]));
         assert_eq!(replica.state.counters().last_job > failed, is_run, "{id}");

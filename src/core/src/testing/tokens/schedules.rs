@@ -69,15 +69,3 @@ fn schedule_outlives_defining_token() {
         assert!(matches!(take_slot(&mut replica), Some(SlotOutcome::Submitted(_))));
     }
 }
-
-/// The children of a schedule's jobs are authorized as the schedule's owner.
-#[test]
-fn replacing_schedule_with_narrower_scope_changes_user() {
-    for (reach, user) in [(&[][..], "cccccccc"), (&["build", "prod"], "cccccccc"), (&["build"], "aaaaaaaa")] {
-        let mut replica = replica();
-        token(&mut replica, "aaaaaaaa", &[Role::Operate], reach);
-        put(&mut replica, "aaaaaaaa", spec("build"));
-        define(&mut replica, spec("build"));
-        assert_eq!(&*replica.state.schedules().all()["hourly"].created_by, user, "{reach:?}");
-    }
-}

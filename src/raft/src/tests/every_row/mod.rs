@@ -8,16 +8,16 @@ mod omissions;
 mod replays;
 mod runs;
 mod step_outcomes;
+mod tokens;
 
 use raftq_core::State;
 use raftq_types::{
-    access::{AuthMode, Role, Roles},
+    access::grant::Grant,
     codec::{self, Format},
     command::{
         AttemptFacts, CancelHow, Claim, ClaimTarget, Definition, DueSlot, FinishReport, Free, IdempotencyKey,
-        LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, NewToken, PolicyChange, PoolChange, ScheduleAdvance,
-        ScheduleChange, TokenChange, TokenEdit, WorkerCapabilities, WorkerChange, WorkerRegistration,
-        panic_record::PANIC_TEST_QUEUE,
+        LeaseAction, LeaseActionModifier, LeaseItem, LimitChange, PolicyChange, PoolChange, ScheduleAdvance,
+        ScheduleChange, WorkerCapabilities, WorkerChange, WorkerRegistration, panic_record::PANIC_TEST_QUEUE,
     },
     ids::{Index, LeaseId, Priority, WallMs},
     job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, OnConflict, Origin, Reason, StartTime},
@@ -32,6 +32,7 @@ use self::{
     applications::applications,
     inventory::{fields, kind, kinds},
     omissions::{UNSET_FIELDS, UNWRITTEN_KINDS},
+    tokens::tokens,
 };
 use super::*;
 
@@ -65,6 +66,8 @@ fn full_spec() -> Arc<Spec> {
         }));
         spec.ops.push(OpSpec::new("exec", Payload::Args(Json(r#"{"shell":"ls","stdout_file":"/log"}"#.into()))));
         spec.forced_user = Some("etl".into());
+        let (token, queues, tenant) = (Some("bbbbbbbb".into()), vec!["*".into()], Some("t".into()));
+        spec.grant = Some(Arc::new(Grant { token, queues, tenant, sender: Some(JobId(1)), ..Grant::unrestricted() }));
         spec.revision = Some(7);
         spec.table = Some(raftq_types::job::SourceTable::Only("t.csv".into()));
         let (name, group, directory) = ("a".into(), "g".into(), Some("/srv".into()));
@@ -491,58 +494,6 @@ async fn fill(leader: &Node) {
     };
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
     call(leader, job, claimed[0].as_ref().unwrap().lease, success).await;
-}
-
-/// Creates a join token and two others. One is revoked, and the other has held a job and holds it again.
-async fn tokens(leader: &Node) {
-    let token = NewToken {
-        name: "n".into(),
-        user: "u".into(),
-        roles: Roles::from_roles([Role::Admin]),
-        queues: vec!["*".into()],
-        speaks_for_others: true,
-        run_as: Some("nobody".into()),
-        digest: [1; 32],
-        expires_at: Some(WallMs(u64::MAX >> 11)),
-    };
-    let make = |id: &str| Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token.clone()) });
-
-    let job =
-        propose_ok(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.policy.retries = 1))], atomic: false })
-            .await;
-    let CommandResponse::Submitted(submitted) = job else { panic!("{job:?}") };
-    let job = submitted[0].as_ref().expect("the job is accepted").id;
-
-    for command in [
-        make("aaaaaaaa"),
-        make("bbbbbbbb"),
-        Command::Token(TokenChange::Edit {
-            id: "aaaaaaaa".into(),
-            edit: Box::new(TokenEdit { tenant: Some(Some("t".into())), run_as: Some(None), ..TokenEdit::default() }),
-        }),
-        Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }),
-        Command::Token(TokenChange::Join(Box::new(raftq_types::command::JoinChange::CreateJoinToken {
-            token: raftq_types::command::TokenSeed { id: "cccccccc".into(), digest: [2; 32], lifetime_ms: 60_000 },
-            purpose: raftq_types::access::TokenPurpose::JoinNode { last_node: 4 },
-        }))),
-        Command::AuthMode(AuthMode::Require),
-    ] {
-        propose_ok(leader, command).await;
-    }
-
-    let with_token = |command| Command::As("bbbbbbbb".into(), Box::new(command));
-    let claim = || Command::Claim(Claim { pid: 1, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) });
-    let CommandResponse::Claimed(claimed) = propose_ok(leader, with_token(claim())).await else {
-        panic!("expected grants")
-    };
-    let lease = claimed[0].as_ref().unwrap().lease;
-    let fail_reason = "lost_contact".into();
-    let retryable = Some(true);
-    let delay_ms = Some(0);
-    let action = LeaseAction::Failure { fail_reason, retryable, delay_ms, report: report() };
-    propose_ok(leader, with_token(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }))
-        .await;
-    propose_ok(leader, with_token(claim())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

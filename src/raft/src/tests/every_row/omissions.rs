@@ -2,7 +2,7 @@
 
 /// The fields that this state leaves empty, because they need an upgrade, a long wait or other failures. The core's
 /// tests reload the rows with these fields.
-pub const UNSET_FIELDS: [&str; 45] = [
+pub const UNSET_FIELDS: [&str; 46] = [
     ".Batch.finished.fair.error",
     ".Batch.has_ended",
     ".Batch.is_outdated",
@@ -45,6 +45,7 @@ pub const UNSET_FIELDS: [&str; 45] = [
     ".RunRecord.slot_has_jobs",
     ".Step.op",
     ".StreamEvent.op",
+    ".Tokens",
     ".Upgrade.last_job",
     ".Upgrade.next",
     ".Upgrade.next_to_index",

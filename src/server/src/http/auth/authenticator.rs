@@ -214,9 +214,8 @@ impl Authenticator {
     ) -> Result<Principal, ApiError> {
         let error = match principal {
             Ok(principal) => return Ok(principal),
-            Err(_) if request.permission == Permission::Public || access.mode == AuthMode::Off => {
-                return Ok(Principal::Anonymous);
-            }
+            Err(_) if request.permission == Permission::Public => return Ok(Principal::Anonymous),
+            Err(error) if access.mode == AuthMode::Off && !error.is_revocation() => return Ok(Principal::Anonymous),
             Err(error) => error,
         };
 
@@ -228,7 +227,11 @@ impl Authenticator {
             reason: error.reason(),
         };
         self.denials.record(key, WallMs(self.clock.wall_ms()));
-        if access.mode == AuthMode::Observe { Ok(Principal::Anonymous) } else { Err(error.into()) }
+        if access.mode == AuthMode::Observe && !error.is_revocation() {
+            Ok(Principal::Anonymous)
+        } else {
+            Err(error.into())
+        }
     }
 
     /// Records a command that the state machine would deny, regardless of which member received the request.
@@ -349,6 +352,11 @@ impl AuthError {
             _ => return Self::Denied(denial),
         };
         Self::ExpiredOrRevoked { reason: denial.reason(), message }
+    }
+
+    /// A revocation is meant to stop the token's holder, so it applies even while tokens are optional.
+    fn is_revocation(&self) -> bool {
+        self.reason() == Denial::Revoked { at: WallMs(0) }.reason()
     }
 
     fn reason(&self) -> &'static str {

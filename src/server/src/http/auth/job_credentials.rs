@@ -16,17 +16,16 @@ use raftq_core::{
 use raftq_raft::Consistency;
 use raftq_types::{
     access::{
-        Token, TokenId,
+        Token,
         denial::Denial,
         job_credential::{CredentialKey, JobLease},
     },
-    command::Command,
     error_code::ErrorCode,
     refusal::Refusal,
 };
 use tokio::time::Instant;
 
-use super::{Authenticator, Permission, Principal, VerifiedToken, authenticator::check_permission, specs};
+use super::{Authenticator, Permission, Principal, VerifiedToken, authenticator::check_permission};
 use crate::http::{
     HttpState,
     error::ApiError,
@@ -42,11 +41,6 @@ pub struct VerifiedJob {
     pub identity: JobIdentity,
     /// See [`JobPermissions::submitter`].
     pub submitter: Arc<Token>,
-}
-
-/// Stores the submitting token with each job of the command.
-pub(super) fn record_token(command: &mut Command, token: Option<&TokenId>) {
-    specs::for_each(command, &mut |spec| Arc::make_mut(spec).token = token.cloned());
 }
 
 impl HttpState {

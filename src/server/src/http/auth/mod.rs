@@ -20,6 +20,7 @@ mod authenticator;
 pub mod bootstrap;
 mod credentials;
 mod denials;
+mod grants;
 pub mod job_credentials;
 pub mod local_users;
 mod permissions;
@@ -40,6 +41,7 @@ use raftq_types::{
         permissions::{AccessAction, check_action},
     },
     command::Command,
+    feature_level::Rules,
 };
 
 use self::job_credentials::VerifiedJob;
@@ -119,7 +121,8 @@ impl Principal {
 
     /// Returns the redaction to apply when `user` reads other users' jobs.
     pub fn redaction(&self, user: &Arc<str>) -> Redaction {
-        Redaction { user: self.is_missing_role(Role::Operate).then(|| Arc::clone(user)), scope: self.read_scope() }
+        let user = self.is_missing_role(Role::Operate).then(|| Arc::clone(user));
+        Redaction { user, job: self.verified_job().map(|job| job.identity.lease.job), scope: self.read_scope() }
     }
 
     /// Returns whether tokens are required and the token does not have `role`.
@@ -133,16 +136,10 @@ impl Principal {
     }
 
     /// Attaches this identity to the command, so that the state machine can authorize the command.
-    pub fn attach_to(&self, mut command: Command) -> Command {
+    pub fn attach_to(&self, mut command: Command, rules: &Rules) -> Command {
+        self.store_rights(&mut command, rules);
         match self {
-            Self::Token(verified) => {
-                if let Some(user) = self.run_as() {
-                    run_as::apply_run_as(&mut command, user);
-                }
-                let token = verified.job.as_ref().map_or(Some(&verified.id), |job| job.identity.submitting_token());
-                job_credentials::record_token(&mut command, token);
-                Command::As(Arc::clone(&verified.id), Box::new(command))
-            }
+            Self::Token(verified) => Command::As(Arc::clone(&verified.id), Box::new(command)),
             Self::Anonymous => Command::Anonymous(Box::new(command)),
             Self::AdminSocket => command,
         }

@@ -80,7 +80,9 @@ impl Authenticator {
         match principal {
             Principal::AdminSocket => true,
             Principal::Anonymous => !is_required,
-            Principal::Token(known) if !is_required => !known.is_required,
+            Principal::Token(known) if !is_required => {
+                !known.is_required && access.tokens.get(&known.id).is_none_or(|token| token.revoked_at.is_none())
+            }
             Principal::Token(known) => access.tokens.get(&known.id).is_some_and(|token| {
                 let is_same = (token.roles, &token.queues) == (known.token.roles, &known.token.queues);
                 known.is_required && is_same && token.state_at(self.now()) == TokenValidity::Valid

@@ -8,12 +8,6 @@ use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::Node;
 use raftq_types::{command::Command, ids::JobId, job::Spec};
 
-use super::specs;
-
-pub fn apply_run_as(command: &mut Command, user: &str) {
-    specs::for_each(command, &mut |spec| force_user(spec, user));
-}
-
 /// Applies the forced user of each leased job to the children that its worker submits. A local read is enough, because
 /// the state machine rejects the children if this node has missed the user.
 pub fn apply_forced_users(command: &mut Command, node: &Node) {
@@ -34,7 +28,7 @@ fn forced_user(rows: &dyn RowReader, job: JobId) -> Option<Arc<str>> {
     spec.forced_user.clone()
 }
 
-fn force_user(spec: &mut Arc<Spec>, user: &str) {
+pub fn force_user(spec: &mut Arc<Spec>, user: &str) {
     run_as(spec, user);
     Arc::make_mut(spec).forced_user = Some(user.into());
 }

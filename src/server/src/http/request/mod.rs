@@ -303,7 +303,7 @@ impl ApiRequest {
     /// Attaches this request's sender to a command.
     pub fn proposal(&self, key: Option<IdempotencyKey>, mut command: Command) -> Proposal {
         run_as::apply_forced_users(&mut command, &self.http.node);
-        let command = self.principal.attach_to(command);
+        let command = self.principal.attach_to(command, self.http.node.feature_level().rules());
         Proposal { principal: Arc::clone(&self.context.principal), key, command }
     }
 

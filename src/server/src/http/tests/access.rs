@@ -104,6 +104,7 @@ const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("POST", "/v1/tokens", "admin"),
     ("DELETE", "/v1/tokens/{id}", "admin"),
     ("PATCH", "/v1/tokens/{id}", "admin"),
+    ("POST", "/v1/tokens/{id}/renew", "admin"),
     ("POST", "/v1/tokens/{id}/revoke", "admin"),
     ("POST", "/v1/cluster/init", "admin"),
     ("POST", "/v1/cluster/restore", "admin"),
@@ -351,9 +352,8 @@ async fn cluster_details_are_limited_by_token() {
     let reader = cluster.token("builder", &["read"], &["build"]).await;
     let submitter = cluster.token("submitter", &["submit"], &[]).await;
 
-    // Readers can see the failure command, so its secrets belong in a file.
     cluster.put_as(&cluster.admin, "/v1/policy", r#"{"on_failure_run":"notify"}"#).await.ok();
-    assert_eq!(cluster.get_as(&reader, "/v1/policy").await.ok()["on_failure_run"], "notify");
+    assert_eq!(cluster.get_as(&reader, "/v1/policy").await.ok()["on_failure_run"], "(hidden)");
 
     // Clients need the member list regardless of their role.
     let limited = cluster.get_as(&submitter, "/v1/cluster").await.ok();

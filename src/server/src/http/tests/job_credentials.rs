@@ -1,6 +1,7 @@
 //! What a running command can do with its credential. `token_states.rs` covers when the credential ends.
 
 use raftq_common::token::{Secret, SigningKey};
+use raftq_types::access::grant::{Grant, LEADER_USER};
 
 use super::*;
 
@@ -93,38 +94,91 @@ async fn revoke_submitting_token_ends_credentials_of_descendants_and_runs() {
 }
 
 #[tokio::test]
-async fn edit_renewal_keeps_credentials_of_expired_token_while_it_covers_them() {
+async fn job_credential_ends_when_its_worker_can_no_longer_work() {
     let cluster = SecuredCluster::start(1).await;
-    let old = cluster.token("ann", &["submit"], &["q"]).await;
-    let credential = cluster.start_command(&old).await.credential;
-    let renewal = cluster.token("ann", &["submit"], &["q"]).await;
-    cluster.expire(&old).await;
-    let path = format!("/v1/tokens/{}", renewal.id());
+    for (user, method, route, body) in
+        [("edited", Method::PATCH, "", r#"{"roles":["read"]}"#), ("revoked", Method::POST, "/revoke", "")]
+    {
+        let worker = cluster.token(user, &["work"], &[]).await;
+        cluster.token(user, &["submit"], &[]).await;
+        let command = cluster.claim_command(&worker, cluster.submit_as(&cluster.admin, COMMAND).await).await;
+        cluster.get_as(&command.credential, "/v1/jobs").await.ok();
 
-    cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"roles":["operate"],"queues":["q*","r"]}"#).await.ok();
-    cluster.submit_as(&credential, COMMAND).await;
-    cluster.post_as(&credential, "/v1/jobs", r#"{"shell":"true","queue":"r"}"#).await.assert_status(403);
+        cluster.request(&cluster.admin, method, &format!("/v1/tokens/{}{route}", worker.id()), body).await.ok();
 
-    cluster.request(&cluster.admin, Method::PATCH, &path, r#"{"queues":["r"]}"#).await.ok();
-    assert_eq!(cluster.get_as(&credential, "/v1/jobs").await.error_details()["reason"], "submitter_token");
+        assert_eq!(cluster.get_as(&command.credential, "/v1/jobs").await.error_details()["reason"], "lease_ended");
+    }
     cluster.end().await;
 }
 
 #[tokio::test]
-async fn delete_expired_token_of_schedule_is_rejected_until_revoked() {
+async fn job_credential_reads_only_its_own_variables() {
     let cluster = SecuredCluster::start(1).await;
-    let old = cluster.token("ann", &["operate"], &[]).await;
-    cluster.put_as(&old, "/v1/schedules/s", &format!(r#"{{"every_ms":3600000,"spec":{COMMAND}}}"#)).await.ok();
-    cluster.token("ann", &["operate"], &[]).await;
-    cluster.expire(&old).await;
-    let path = format!("/v1/tokens/{}", old.id());
+    let ann = cluster.token("ann", &["submit"], &[]).await;
+    let spec = |value: &str| json!({ "shell": "true", "env": { "KEY": value } }).to_string();
+    cluster.submit_as(&ann, &spec("of-other-job")).await;
+    let credential =
+        cluster.claim_command(&cluster.admin, cluster.submit_as(&ann, &spec("own-value")).await).await.credential;
 
-    let response = cluster.request(&cluster.admin, Method::DELETE, &path, "").await;
+    let jobs = cluster.get_as(&credential, "/v1/jobs?fields=id,ops").await;
 
-    assert!(response.text.contains("the runs of schedule s"), "{}", response.text);
-    response.assert_status(409);
-    cluster.revoke(&old).await;
-    cluster.request(&cluster.admin, Method::DELETE, &path, "").await.ok();
+    jobs.assert_contains("own-value");
+    jobs.assert_lacks("of-other-job");
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn job_credential_changes_only_descendants() {
+    let cluster = SecuredCluster::start(1).await;
+    let ann = cluster.token("ann", &["submit"], &[]).await;
+    let unrelated = cluster.submit_as(&ann, r#"{"shell":"true","groups":["g"]}"#).await;
+    let credential = cluster.start_command(&ann).await.credential;
+    let child = cluster.claim_command(&cluster.admin, cluster.submit_as(&credential, COMMAND).await).await;
+    let submitted = cluster.claim_command(&cluster.admin, cluster.submit_as(&child.credential, COMMAND).await).await;
+    let descendant = cluster.finish_command(&submitted, &[json!({ "shell": "true" })]).await[0][1].number();
+
+    for (method, route, body) in [
+        (Method::PATCH, "", r#"{"shell":"env"}"#),
+        (Method::POST, "/rerun", ""),
+        (Method::POST, "/hold", ""),
+        (Method::POST, "/cancel", ""),
+        (Method::DELETE, "", ""),
+    ] {
+        let send =
+            async |id: u64| cluster.request(&credential, method.clone(), &format!("/v1/jobs/{id}{route}"), body).await;
+        assert_eq!(send(unrelated).await.error_details()["reason"], "unrelated_job", "{method} {route}");
+        send(descendant).await.ok();
+    }
+
+    let removal = json!({ "jobs": [{ "old": unrelated }] });
+    cluster.post_json_as(&credential, "/v1/groups/g/replace", &removal).await.assert_status(403);
+    cluster.post_as(&credential, &format!("/v1/jobs/{unrelated}/signals"), r#"{"name":"go"}"#).await.ok();
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn cluster_notification_has_no_credential_and_needs_all_queues() {
+    let cluster = SecuredCluster::start(1).await;
+    cluster.put_as(&cluster.admin, "/v1/policy", r#"{"on_failure_run":"curl webhook-secret"}"#).await.ok();
+    // This is the job that the leader builds.
+    let spec = raftq_api::decode::<raftq_api::Spec>(COMMAND.as_bytes()).unwrap().into_queue().unwrap();
+    let grant = Some(Arc::new(Grant::nothing()));
+    let spec = raftq_types::job::Spec { submitted_by: Some(LEADER_USER.into()), grant, ..spec };
+    cluster.propose(Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false }).await;
+    let operator = cluster.token("bob", &["operate"], &["q"]).await;
+    let reader = cluster.token("ann", &["read"], &[]).await;
+
+    let copy = cluster.post_as(&cluster.admin, "/v1/jobs/1/rerun", "").await.ok()["id"].number();
+    for path in ["/v1/jobs/1".to_owned(), format!("/v1/jobs/{copy}"), "/v1/jobs/1/graph".to_owned()] {
+        cluster.get_as(&operator, &path).await.assert_status(404);
+        cluster.get_as(&reader, &path).await.ok();
+    }
+    cluster.post_as(&operator, "/v1/jobs/1/cancel", "").await.assert_status(404);
+    cluster.get_as(&reader, "/v1/policy").await.assert_contains("webhook-secret");
+
+    let (grant, credential) = cluster.claim_with_key(&cluster.admin, 1).await;
+    assert_ne!(grant["needs_credential"], true);
+    cluster.get_as(&credential, "/v1/jobs").await.assert_status(401);
     cluster.end().await;
 }
 
@@ -145,7 +199,7 @@ async fn resubmit_with_new_token_replaces_revoked_token_of_waiting_job() {
 }
 
 #[tokio::test]
-async fn job_credential_without_submitting_token_has_queues_of_its_user() {
+async fn job_credential_without_submitting_token_is_unrestricted() {
     let cluster = SecuredCluster::start(1).await;
     let ann = cluster.token("ann", &["submit"], &["q"]).await;
     cluster.set_auth_mode("off").await;
@@ -153,10 +207,9 @@ async fn job_credential_without_submitting_token_has_queues_of_its_user() {
     cluster.set_auth_mode("require").await;
     let credential = cluster.claim_command(&cluster.admin, response.ok()["results"].ids()[0]).await.credential;
 
-    cluster.submit_as(&credential, COMMAND).await;
-    cluster.post_as(&credential, "/v1/jobs", r#"{"shell":"true","queue":"prod"}"#).await.assert_status(403);
     cluster.revoke(&ann).await;
-    cluster.get_as(&credential, "/v1/jobs").await.assert_status(401);
+
+    cluster.submit_as(&credential, r#"{"shell":"true","queue":"prod"}"#).await;
     cluster.end().await;
 }
 

@@ -18,6 +18,8 @@ mod conflicts;
 mod deletion;
 mod demand;
 mod events;
+mod generated_grants;
+mod grants;
 mod groups;
 mod health;
 mod helpers;

@@ -204,3 +204,42 @@ async fn resubmit_failed_job_that_must_not_run_twice_runs_nothing() {
     assert_eq!(cause(&submit(&cluster, &changed).await), "key_of_failed_job");
     cluster.end().await;
 }
+
+#[tokio::test]
+async fn call_key_gives_each_queue_its_own_job() {
+    let cluster = TestCluster::formed(1).await;
+    let plain_key = format!("call-{}", "b".repeat(64));
+    for call in [json!({ "kind": "python:reindex", "unique": CALL_KEY }), json!({ "kind": "x", "unique": plain_key })] {
+        let specs = ["prod", "staging", "test"].map(|queue| with(&call, json!({ "queue": queue })));
+
+        let mut ids = cluster.submit_all(specs[..2].to_vec()).await;
+        ids.push(submit(&cluster, &specs[2]).await["id"].number());
+        assert_eq!(ids, [ids[0], ids[0] + 1, ids[0] + 2]);
+
+        // The first job has the key as earlier releases stored it, and the others are found after it has ended.
+        for (spec, id) in specs.iter().zip(&ids) {
+            assert_eq!(submit(&cluster, spec).await["id"], *id);
+            cluster.run(*id, success()).await;
+        }
+    }
+    cluster.end().await;
+}
+
+#[tokio::test]
+async fn schedule_of_other_queue_is_moved_only_by_its_own_deploy() {
+    let cluster = TestCluster::formed(1).await;
+    let schedule = |queue: &str| json!({ "cron": "@yearly", "spec": { "kind": "x", "queue": queue } });
+    let of_worker = |queue: &str| with(&schedule(queue), json!({ "unless_deployed": true }));
+    let deploy = async |queue: &str| {
+        cluster.put_json("/v1/applications/shop", &json!({ "schedules": { "nightly": schedule(queue) } })).await
+    };
+    cluster.put_json("/v1/schedules/nightly", &of_worker("prod")).await.ok();
+
+    for response in [cluster.put_json("/v1/schedules/nightly", &of_worker("staging")).await, deploy("staging").await] {
+        assert_eq!(response.error_details()["cause"], "schedule_of_other_queue");
+    }
+
+    deploy("prod").await.ok();
+    deploy("slow").await.ok();
+    cluster.end().await;
+}

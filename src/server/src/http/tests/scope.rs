@@ -247,9 +247,8 @@ async fn observe_mode_records_exactly_the_enforced_denials() {
     fixture.cluster.end().await;
 }
 
-/// The copy would reveal the job's variables.
 #[tokio::test]
-async fn only_operators_rerun_other_users_jobs_as_themselves() {
+async fn only_operators_rerun_other_users_jobs() {
     let fixture = ScopeFixture::start().await;
     let cluster = &fixture.cluster;
     let ann = user_token(cluster, "ann", &["submit", "read"], &["build"]).await;

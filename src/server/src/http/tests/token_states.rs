@@ -63,7 +63,7 @@ async fn tokens(cluster: &SecuredCluster) -> Vec<(&'static str, Secret, Access)>
     cluster.revoke_at(&overlapping, Clock::system().wall_ms() + HOUR_MS).await;
     let rotated = cluster.token("rotated", &["submit", "work"], &[]).await;
     let of_rotated = cluster.start_command(&rotated).await;
-    cluster.token("rotated", &["submit", "work"], &[]).await;
+    cluster.renew(&rotated).await;
     cluster.expire(&rotated).await;
 
     let worker = cluster.token("worker", &["work"], &[]).await;
@@ -80,7 +80,7 @@ async fn tokens(cluster: &SecuredCluster) -> Vec<(&'static str, Secret, Access)>
         ("rotated, after the overlap", rotated, Access::FinishWork),
         ("job during its lease", running.credential, Access::Submit),
         ("job after its lease", finished.credential, Access::None),
-        ("job of an expired token", of_expired.credential, Access::None),
+        ("job of an expired token", of_expired.credential, Access::Submit),
         ("job of a revoked token", of_revoked.credential, Access::None),
         ("job of a deleted token", of_deleted.credential, Access::None),
         ("job of a rotated token", of_rotated.credential, Access::Submit),

@@ -9,8 +9,12 @@ mod report;
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_core::{State, rows::RowReader};
+use raftq_core::{State, query::grants::GrantUse, rows::RowReader};
 use raftq_types::{
+    access::{
+        AuthMode,
+        grant::{Grant, NOTIFICATION_SOURCE},
+    },
     command::{Command, Notification},
     ids::{Priority, WallMs},
     job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload, QUEUE_DEFAULT, Reason, Spec},
@@ -41,7 +45,6 @@ const TIME_LIMIT_S: u32 = 300;
 /// A notification runs before every other job in its queue. Tenants take turns only within a priority, so this also
 /// holds in a fair queue.
 const PRIORITY: Priority = Priority(-limits::PRIORITY_MAX);
-const REASON_SOURCE: &str = "on_failure";
 
 /// Turns notices into jobs in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<LeaderTerm>>) {
@@ -72,7 +75,7 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
         bytes += report.as_ref().map_or(0, |report| report.spec_bytes);
         batch.push(Notification {
             notice: id,
-            job: report.and_then(|report| notification_job(state, &report)).map(Arc::new),
+            job: report.and_then(|report| notification_job(state, rows, &report)).map(Arc::new),
         });
         if bytes > CHUNK_BYTES {
             break;
@@ -85,13 +88,14 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
 ///
 /// The spec starts empty instead of copying the failed job, so the notification never waits for that job's resources,
 /// limit groups or `max_fails`.
-fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
+fn notification_job(state: &State, rows: &dyn RowReader, report: &FailureReport) -> Option<Spec> {
     let queue = report.queue.clone().unwrap_or_else(|| QUEUE_DEFAULT.into());
     // A user who cannot submit to this queue must not be able to run a command there through a failing job.
-    let own_command = report.rule.command().filter(|command| {
-        command.trim().is_empty()
-            || state.access().can_submit(report.submitted_by.as_deref(), report.token.as_ref(), &queue)
-    });
+    let can_submit = || {
+        let grant = || state.current_grant(rows, &report.rights, GrantUse::Submitter).to_token("");
+        state.access().mode != AuthMode::Require || grant().reaches(&queue)
+    };
+    let own_command = report.rule.command().filter(|command| command.trim().is_empty() || can_submit());
     let command = own_command.or(state.failure_command()).filter(|command| !command.trim().is_empty())?;
 
     let mut args =
@@ -111,17 +115,18 @@ fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     spec.name = Some(report.title().into());
     spec.parent = report.job.filter(|_| report.schedule.is_none());
     spec.priority = Some(PRIORITY);
-    spec.reasons = vec![Reason { source: REASON_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
+    spec.reasons = vec![Reason { source: NOTIFICATION_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
     // A failed notification job must not trigger another notification.
     spec.policy.on_failure = FailureRule::KeepAndRun("".into());
     spec.queue = queue;
 
     if own_command.is_some() {
         spec.environment = report.environment;
-        // Jobs that the command submits are authorized against the original submitter.
-        spec.submitted_by.clone_from(&report.submitted_by);
-        spec.forced_user.clone_from(&report.forced_user);
-        spec.token.clone_from(&report.token);
+        spec.submitted_by.clone_from(&report.rights.submitted_by);
+        spec.copy_grant(&report.rights);
+    } else if state.rules().jobs_store_grants {
+        // The cluster's command runs on the workers of any queue, which must not gain rights through it.
+        spec.grant = Some(Arc::new(Grant::nothing()));
     }
     Some(spec)
 }

@@ -35,11 +35,8 @@ pub struct FailureReport {
     pub environment: Option<u128>,
     /// The `run_as` user of a command in the failed job.
     pub run_as: Option<String>,
-    pub forced_user: Option<Arc<str>>,
-    /// The token that submitted the failed job.
-    pub token: Option<Arc<str>>,
-    /// The user who submitted the failed job.
-    pub submitted_by: Option<Box<str>>,
+    /// A spec with only the user, the queue and the grant of the failed job.
+    pub rights: Spec,
     /// The size of the spec that was read.
     pub spec_bytes: usize,
     pub schedule: Option<Arc<str>>,
@@ -61,9 +58,9 @@ impl FailureReport {
                 let report = Self::from_slot(state, rows, schedule, format!("job {job} failed in the run of {time}"))?;
 
                 // The report of another user's job has only its ID.
-                let owner = state.batch_owner(report.submitted_by.as_deref());
+                let owner = state.batch_owner(report.rights.submitted_by.as_deref());
                 let failed = Self::from_job(rows, *job);
-                let own = failed.filter(|failed| state.batch_owner(failed.submitted_by.as_deref()) == owner);
+                let own = failed.filter(|failed| state.batch_owner(failed.rights.submitted_by.as_deref()) == owner);
                 let (error_line, output) = own.map_or_default(|failed| (failed.error_line, failed.output));
                 Some(Self { job: Some(*job), error_line, output, ..report })
             }
@@ -75,8 +72,9 @@ impl FailureReport {
 
     fn from_slot(state: &State, rows: &dyn RowReader, schedule: &Arc<str>, reason: String) -> Option<Self> {
         let spec = rows.read(keys::ScheduleSpec(schedule.clone()))?;
-        let submitted_by = state.schedules().all().get(schedule).map(|known| known.created_by.clone());
-        Some(Self { submitted_by, schedule: Some(schedule.clone()), reason, ..Self::from_spec(&spec) })
+        let mut report = Self { schedule: Some(schedule.clone()), reason, ..Self::from_spec(&spec) };
+        report.rights.submitted_by = state.schedules().all().get(schedule).map(|known| known.created_by.clone());
+        Some(report)
     }
 
     fn from_job(rows: &dyn RowReader, id: JobId) -> Option<Self> {
@@ -93,6 +91,10 @@ impl FailureReport {
     fn from_spec(spec: &Spec) -> Self {
         let op = &spec.ops[0];
         let args = args(op);
+        let submitted_by = spec.submitted_by.clone();
+        let mut rights = Spec { queue: spec.queue.clone(), submitted_by, ..Spec::of_ops(Vec::new()) };
+        rights.copy_grant(spec);
+
         Self {
             rule: spec.policy.on_failure.clone(),
             job: None,
@@ -100,9 +102,7 @@ impl FailureReport {
             directory: args["cwd"].as_str().filter(|path| path.len() < PATH_BYTES_MAX).map(str::to_owned),
             environment: spec.environment,
             run_as: spec.ops.iter().find_map(user),
-            forced_user: spec.forced_user.clone(),
-            token: spec.token.clone(),
-            submitted_by: spec.submitted_by.clone(),
+            rights,
             spec_bytes: spec.bytes(),
             schedule: None,
             name: spec.name.clone(),

@@ -50,7 +50,8 @@ impl TaskInput {
             kind: op.kind.to_string(),
             args: args(&op.payload),
             environment: environment.map(|json| json.0.into()),
-            needs_credential: state.credential_key(JobLease { job: grant.job, lease: grant.lease }).is_ok(),
+            needs_credential: !spec.is_cluster_notification()
+                && state.credential_key(JobLease { job: grant.job, lease: grant.lease }).is_ok(),
             keep_output: spec.keep_output,
             replaces_stdout: stream_files::replaces_stdout(rows, grant.job, &spec, grant.op),
             declared_outputs: stream_files::declared_outputs(&spec, op),

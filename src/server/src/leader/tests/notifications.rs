@@ -151,7 +151,16 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
     let failing = |kind: &str| {
         let op = OpSpec::new(kind, Payload::Args(Json(r#"{"shell":"true","run_as":"etl"}"#.into())));
         let policy = RunPolicy { on_failure: FailureRule::KeepAndRun("mail ci".into()), ..RunPolicy::for_ops(1) };
-        let spec = Spec { queue: "build".into(), submitted_by: Some("ci".into()), policy, ..Spec::of_ops(vec![op]) };
+        let grant = fixture.queue.with_state(|state, _| {
+            state
+                .access()
+                .tokens
+                .iter()
+                .next()
+                .map(|(id, token)| Arc::new(raftq_types::access::grant::Grant::of_token(id, token)))
+        });
+        let spec =
+            Spec { queue: "build".into(), submitted_by: Some("ci".into()), policy, grant, ..Spec::of_ops(vec![op]) };
         Ok(Arc::new(spec))
     };
     fixture.queue.apply(Command::Submit { jobs: vec![failing("render"), failing(KIND_EXEC_AS)], atomic: false });
@@ -162,13 +171,13 @@ async fn failure_is_notified_when_submitter_cannot_run_commands() {
         let row = fixture.queue.with_state(|_, rows| rows.get(&RowKey::Spec(JobId(id))));
         let (spec, _) = row.and_then(Row::into_spec).expect("a job tells of it");
         let command = format!("{:?}", spec.ops[0].payload);
-        (spec.queue.to_string(), command.contains("mail ci"), command.contains("etl"))
+        (spec.queue.to_string(), command.contains("mail ci"), command.contains("etl"), spec.is_cluster_notification())
     };
     let default = "default".to_owned();
     let own = "build".to_owned();
     assert_eq!(
         [notification_of(3), notification_of(4)],
-        [(default, false, false), (own, true, true)],
+        [(default, false, false, true), (own, true, true, false)],
         "and as the user of the failed command"
     );
 

@@ -172,6 +172,8 @@ mod tests {
             created_by: "ops".into(),
             tenant: None,
             purpose,
+            first: None,
+            successor: None,
         }
     }
 

@@ -108,7 +108,8 @@ fn granted_job(
         error: None,
         schedule: spec.schedule.clone(),
         replay: None,
-        needs_credential: parts.job.lease().is_some_and(|lease| lease.holder.credential_key.is_some()),
+        needs_credential: !spec.is_cluster_notification()
+            && parts.job.lease().is_some_and(|lease| lease.holder.credential_key.is_some()),
     };
     if grant.job.step_outcomes {
         grant.replay = Some(history.replay_state(rows, &parts.job));

@@ -412,7 +412,7 @@ mod tests {
         let root = queue.submit(json!({ "kind": "x" }));
         let hidden = queue.submit(json!({ "kind": "x", "queue": "prod", "depends": [[root.0, ["success"]]] }));
         let visible = queue.submit(after(hidden.0, &["success"]));
-        let scoped = Redaction { user: None, scope: Some(reader_scope("default")) };
+        let scoped = Redaction { scope: Some(reader_scope("default")), ..Redaction::default() };
         assert_eq!(canceled_with(&queue, &[root], CancelHow::Waiting, &scoped), [visible]);
     }
 }

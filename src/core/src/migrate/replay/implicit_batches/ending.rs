@@ -91,7 +91,7 @@ impl Batches<'_, '_> {
         for id in batches {
             let batch = self.batch(*id);
             let may_end = *batch.owner == *SHARED_OWNER
-                || user.is_none_or(|user| self.context.state.may_change_batch(user, &batch));
+                || user.is_none_or(|user| self.context.state.may_change_batch(self.rows, user, Some(callback), &batch));
             if may_end && !batch.has_ended && batch.last_member < Some(callback) {
                 self.save_batch(Batch { has_ended: true, ..batch });
             }

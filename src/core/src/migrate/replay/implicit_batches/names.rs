@@ -20,7 +20,8 @@ impl State {
         let own = batches.iter().filter(has_members).find(|batch| owner != SHARED_OWNER && *batch.owner == *owner);
         match own.cloned() {
             Some(own) => batches.retain(|batch| {
-                batch.id == own.id || (!batch.is_outdated && self.may_change_batch(&batch.owner, &own))
+                batch.id == own.id
+                    || (!batch.is_outdated && self.may_change_batch(rows, &batch.owner, batch.last_member, &own))
             }),
             None => batches.retain(|batch| !batch.is_outdated),
         }

@@ -37,7 +37,13 @@ struct Notice {
 
 pub async fn policy(call: ApiRequest) -> JsonResult<PolicyView> {
     let view = call.view().await?;
-    let result = query_state(&view, PolicyView::new);
+    let mut result = query_state(&view, PolicyView::new);
+    // The command can contain a secret, such as a webhook's address.
+    if call.read_scope().is_some_and(|scope| !scope.includes_all_queues())
+        && let Some(command) = &mut result.value.on_failure_run
+    {
+        *command = raftq_api::HIDDEN.into();
+    }
     Ok(JsonResponse::json(&result.value).at_index(result.index))
 }
 

@@ -5,16 +5,14 @@ use std::sync::Arc;
 use axum::http::{HeaderName, HeaderValue, header};
 use raftq_api::{
     AuthModeResponse, AuthRequest, AuthResponse, DeleteTokenResponse, EditTokenRequest, LoginRequest, LoginResponse,
-    LogoutResponse, Nothing, RevokeRequest, TokenIdResponse, TokenRequest, TokenView, UserView,
+    LogoutResponse, Nothing, RenewRequest, RevokeRequest, RevokeResponse, TokenIdResponse, TokenRequest, TokenView,
+    UserView,
     endpoints::{TokenList, TokenRecord},
 };
-use raftq_core::{
-    State,
-    rows::{RowReader, TypedRows, keys},
-};
-use raftq_raft::CommittedResponse;
+use raftq_core::State;
+use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{
-    access::{AuthMode, Token, TokenId},
+    access::{AuthMode, Role, Token, TokenId},
     command::{Command, TokenChange},
     error_code::ErrorCode,
     limits::TOKENS_MAX,
@@ -32,7 +30,7 @@ use crate::{
             response::{JsonResponse, JsonResult},
         },
     },
-    views::jobs::read::query_state,
+    views::{jobs::read::query_state, token_work::dependent_work},
 };
 
 const ADMINISTRATORS_ONLY: &str = "only an administrator can create and revoke tokens: use an administrator's token, or on \
@@ -140,56 +138,55 @@ pub async fn edit(
     Ok(JsonResponse::json(&TokenIdResponse { id }).at_index(committed.index))
 }
 
+pub async fn renew(
+    NamePath(id): NamePath,
+    WithBody(call, request): WithBody<RenewRequest>,
+) -> JsonResult<TokenIdResponse> {
+    let response = TokenIdResponse { id: request.id.to_string() };
+    let renewal = Box::new(request.try_into()?);
+    let committed = propose_change(&call, TokenChange::Renew { id: id.into(), renewal }).await?;
+    Ok(JsonResponse::json(&response).at_index(committed.index))
+}
+
 pub async fn revoke(
     NamePath(id): NamePath,
     WithBody(call, request): WithBody<RevokeRequest>,
-) -> JsonResult<TokenIdResponse> {
-    let RevokeRequest { at, release } = request;
-    if release && at.is_some() {
+) -> JsonResult<RevokeResponse> {
+    let RevokeRequest { at, release, hand_over_to } = request;
+    if at.is_some() && (release || hand_over_to.is_some()) {
+        let field = if release { "release" } else { "hand_over_to" };
         return Err(ApiError::invalid(
-            "release",
+            field,
             "this option applies only to tokens that are revoked immediately; omit `at`",
         ));
     }
 
     let id: Arc<str> = id.into();
-    let change = match at {
-        Some(at) => TokenChange::Expire { id: Arc::clone(&id), at },
-        None => TokenChange::Revoke { id: Arc::clone(&id) },
+    let change = match (at, hand_over_to) {
+        (Some(at), _) => TokenChange::Expire { id: Arc::clone(&id), at },
+        (None, Some(to)) => TokenChange::HandOver { id: Arc::clone(&id), to },
+        (None, None) => TokenChange::Revoke { id: Arc::clone(&id) },
     };
     let committed = propose_change(&call, change).await?;
     if release {
         token_usage::release_jobs(&call, &id, committed.index).await?;
     }
-    Ok(JsonResponse::json(&TokenIdResponse { id: id.to_string() }).at_index(committed.index))
+
+    let view = call.command_view(Consistency::Local, committed.index, call.context.deadline).await?;
+    let ends_rights = |token: &&Arc<Token>| {
+        token.revoked_at.is_some() && token.successor.is_none() && token.roles.allows(Role::Submit)
+    };
+    let identity = query_state(&view, |state| {
+        state.access().tokens.get(&id).filter(ends_rights).map(|token| token.identity(&id).clone())
+    });
+    let work = call.run_reader(view, move |view| Ok(identity.value.map(|identity| dependent_work(view, &identity))));
+    Ok(JsonResponse::json(&RevokeResponse { id: id.to_string(), work: work.await? }).at_index(committed.index))
 }
 
 pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> JsonResult<DeleteTokenResponse> {
     let Nothing {} = call.decode_or_empty().await?;
-    let view = call.view().await?;
-    let dependent = view.query(|reading| dependent_schedule(reading.state(), &**reading.rows(), &id));
-    drop(view);
-    if let Some(schedule) = dependent {
-        let message = format!(
-            "cannot delete token {id}: the runs of schedule {schedule} get their credentials from it; define the \
-             schedule again with another token, or revoke this token first"
-        );
-        return Err(ApiError::new(ErrorCode::Conflict, message));
-    }
-
     let committed = propose_change(&call, TokenChange::Forget { id: id.as_str().into() }).await?;
     Ok(JsonResponse::json(&DeleteTokenResponse { forgotten: true, id }).at_index(committed.index))
-}
-
-/// Returns a schedule that the token has defined, unless the token is revoked. Its runs need it even after a renewal.
-fn dependent_schedule(state: &State, rows: &dyn RowReader, id: &str) -> Option<Arc<str>> {
-    if state.access().tokens.get(id)?.revoked_at.is_some() {
-        return None;
-    }
-    let uses_token = |name: &&Arc<str>| {
-        rows.read(keys::ScheduleSpec(Arc::clone(name))).is_some_and(|spec| spec.token.as_deref() == Some(id))
-    };
-    state.schedules().all().keys().find(uses_token).cloned()
 }
 
 /// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token

@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     http::{
-        auth::audit,
+        auth::{audit, run_as},
         error::ApiError,
         request::{
             ApiRequest,
@@ -221,10 +221,15 @@ fn build_copy(call: &ApiRequest, view: &StateView, id: JobId, request: RerunBody
     check_copy_can_start(view, id, &original, &BTreeSet::new())?;
 
     let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);
-    let mut copy = copy_spec(id, &original, |op| RerunSet::default().translate(id, op, retain));
+    let mut copy = copy_spec(call, id, &original, |op| RerunSet::default().translate(id, op, retain));
     if let Some(set) = &request.set {
         let inherited = read::inherited_digest(&*read::query_and_pin(view, |_| ()).rows, &copy);
         copy = Spec { origin: copy.origin, ..Patch::read_set(set)?.only_for_spec("set")?.over(&copy, inherited)? };
+        if let Some(user) = call.principal.run_as() {
+            let mut forced = Arc::new(copy);
+            run_as::force_user(&mut forced, user);
+            copy = Arc::unwrap_or_clone(forced);
+        }
     }
     if let Some(first) = copy.ops.first_mut().filter(|_| !request.depends.is_empty()) {
         first.depends = request.depends.into_iter().map(Into::into).collect();
@@ -258,7 +263,7 @@ fn build_copies(call: &ApiRequest, view: &StateView, ids: &[JobId]) -> (Vec<usiz
         let batch_name = named.insert(id).then(|| batch_name(id));
         let copy = |original: Arc<Spec>| {
             let retain = |depends: &Depends| retain_input(call, view, id, &original, depends);
-            Arc::new(Spec { batch_name, ..copy_spec(id, &original, |op| set.translate(id, op, retain)) })
+            Arc::new(Spec { batch_name, ..copy_spec(call, id, &original, |op| set.translate(id, op, retain)) })
         };
         jobs.push(originals[&id].clone().map(copy));
     }
@@ -323,8 +328,7 @@ fn retain_input(call: &ApiRequest, view: &StateView, id: JobId, original: &Spec,
     (status == Status::Success || input > id).then(|| depends.clone())
 }
 
-/// Checks that the requester is the submitter or an operator, because the requester owns the copy and can read its
-/// variables.
+/// Checks that the requester is the submitter or an operator, as for any other change to a job.
 fn check_submitter(call: &ApiRequest, id: JobId, spec: &Spec) -> Result<(), Refusal> {
     let is_own = spec.submitted_by.as_deref() == Some(&*call.context.principal);
     let Some(known) =
@@ -376,13 +380,21 @@ fn check_key_is_free(call: &ApiRequest, view: &StateView, original: JobId, spec:
     holder.map_or(Ok(()), |id| Err(key_is_taken(id)))
 }
 
-/// Builds the spec of a copy, which belongs to the requester, keeps the tenant and has no delay.
-fn copy_spec(id: JobId, original: &Spec, mut depends_of: impl FnMut(&OpSpec) -> Vec<Depends>) -> Spec {
+/// Builds the spec of a copy, which keeps the original's user, tenant and grant, and has no delay.
+fn copy_spec(
+    call: &ApiRequest,
+    id: JobId,
+    original: &Spec,
+    mut depends_of: impl FnMut(&OpSpec) -> Vec<Depends>,
+) -> Spec {
     let mut spec = original.clone();
     spec.ops.iter_mut().for_each(|op| op.depends = depends_of(op));
+    // Before feature level 17, the state machine cannot check a change against the original's rights.
+    if !call.http.node.feature_level().rules().jobs_store_grants {
+        (spec.submitted_by, spec.token) = (None, None);
+    }
+
     Spec {
-        submitted_by: None,
-        token: None,
         parent: None,
         // A run of a schedule is repeated for the same time. Jobs that were stored before 0.13.0 lack the schedule.
         slot: spec.slot.filter(|_| spec.schedule.is_some()),

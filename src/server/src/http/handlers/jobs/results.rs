@@ -6,7 +6,7 @@ use raftq_api::{
     ResultPage,
     endpoints::{LeasedPageQuery, PageQuery},
 };
-use raftq_core::rows::RowReader;
+use raftq_core::{query::grants::GrantUse, rows::RowReader};
 use raftq_raft::StateView;
 use raftq_types::{
     access::AuthMode,
@@ -29,7 +29,7 @@ use crate::{
         groups::GroupReader,
         jobs::{
             page::PAGE_ENTRIES_MAX,
-            read::{WithRows, query_state, stored_spec},
+            read::{WithRows, stored_spec},
             results::ResultReader,
         },
         read_scope::ReadScope,
@@ -109,11 +109,8 @@ pub async fn inputs(
 fn submitter_scope(view: &StateView, rows: &dyn RowReader, id: JobId) -> Option<ReadScope> {
     let spec = stored_spec(rows, id)?;
     let user = spec.submitted_by.as_deref()?;
-    let token = query_state(view, |state| {
-        let access = state.access();
-        access
-            .submitter_token(user, spec.token.as_ref())
-            .filter(|_| !matches!(access.mode, AuthMode::Off | AuthMode::Observe))
+    let grant = view.step(|state, rows| {
+        (state.access().mode == AuthMode::Require).then(|| state.current_grant(rows, &spec, GrantUse::Submitter))
     });
-    ReadScope::for_token(&Arc::new(token.value?.1), &user.into(), true)
+    ReadScope::for_token(&Arc::new(grant?.to_token(user)), &user.into(), true)
 }

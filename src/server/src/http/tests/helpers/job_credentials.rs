@@ -20,6 +20,13 @@ impl SecuredCluster {
     }
 
     pub async fn claim_command(&self, worker: &Secret, job: u64) -> RunningCommand {
+        let (grant, credential) = self.claim_with_key(worker, job).await;
+        assert_eq!(grant["needs_credential"], true, "{grant}");
+        RunningCommand { job, lease: grant["lease"].number(), credential }
+    }
+
+    /// Returns the grant, and a credential that is signed whether or not the grant asks for one.
+    pub async fn claim_with_key(&self, worker: &Secret, job: u64) -> (Value, Secret) {
         let key = SigningKey::draw();
         let authorization = bearer(worker);
         let public_key = format_public_key(&key.public_key());
@@ -28,19 +35,26 @@ impl SecuredCluster {
 
         let response = self.send(self.leader(), Method::POST, "/v1/claim", &headers, &claim.to_string()).await.ok();
         let grant = &response["jobs"][0];
-        assert_eq!(grant["needs_credential"], true, "{response}");
-
-        let lease = grant["lease"].number();
-        RunningCommand { job, lease, credential: key.sign(&format!("job-{job}-{lease}")) }
+        (grant.clone(), key.sign(&format!("job-{job}-{}", grant["lease"])))
     }
 
-    /// Reports the success of a command that the administrator holds.
-    pub async fn finish_command(&self, command: &RunningCommand, children: &[Value]) {
-        let mut item = success();
-        item["do"] = "finish".into();
+    /// Reports the success of a command that the administrator holds. Returns `[true, ID]` or `[false, ERROR]` for each child.
+    pub async fn finish_command(&self, command: &RunningCommand, children: &[Value]) -> Value {
+        let mut report = success();
+        report["jobs"] = children.into();
+        self.report(command, report).await;
+        self.get_as(&self.admin, &format!("/v1/jobs/{}", command.job)).await.ok()["ops"][0]["result"]["jobs"].take()
+    }
+
+    pub async fn release_command(&self, command: &RunningCommand) {
+        self.report(command, json!({ "do": "release" })).await;
+    }
+
+    /// Makes a lease call as the administrator, by default a finish.
+    pub async fn report(&self, command: &RunningCommand, mut item: Value) {
+        item["do"] = item["do"].as_str().unwrap_or("finish").to_owned().into();
         item["job"] = command.job.into();
         item["lease"] = command.lease.into();
-        item["jobs"] = children.into();
 
         let response = self.post_json_as(&self.admin, "/v1/leases", &json!({ "items": [item] })).await.ok();
         assert_eq!(response["results"][0]["ok"], true, "{response}");

@@ -76,6 +76,18 @@ impl SecuredCluster {
         self.propose(Command::Token(request.try_into().expect("the request is valid"))).await;
     }
 
+    /// Returns the new secret. The old one stays valid for an hour.
+    pub async fn renew(&self, old: &Secret) -> Secret {
+        let new = Secret::draw();
+        self.try_renew(old, &new).await.ok();
+        new
+    }
+
+    pub async fn try_renew(&self, old: &Secret, new: &Secret) -> TestResponse {
+        let request = json!({ "id": new.id(), "sha256": new.hexadecimal_digest(), "overlap_ms": 3_600_000 });
+        self.post_json_as(&self.admin, &format!("/v1/tokens/{}/renew", old.id()), &request).await
+    }
+
     pub async fn revoke(&self, secret: &Secret) {
         self.post_as(&self.admin, &format!("/v1/tokens/{}/revoke", secret.id()), "").await.ok();
     }

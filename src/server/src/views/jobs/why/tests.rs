@@ -228,7 +228,7 @@ fn why_with_scoped_token_stops_at_hidden_dependency() {
     let middle = queue.submit(json!({ "kind": "x", "depends": [[hidden]] }));
     let last = queue.submit(json!({ "kind": "x", "depends": [[middle]] }));
 
-    let scoped = Redaction { user: None, scope: Some(reader_scope("default")) };
+    let scoped = Redaction { scope: Some(reader_scope("default")), ..Redaction::default() };
     let roots = explain(&queue, last, &scoped).root_causes;
 
     assert_eq!(roots.iter().map(|root| JobId(root.id)).collect::<Vec<_>>(), [middle]);
