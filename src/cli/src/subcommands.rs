@@ -302,12 +302,14 @@ pub enum Command {
     #[command(after_help = beanstalkd::NOTES)]
     Beanstalkd(beanstalkd::BeanstalkdArgs),
     /// Run jobs on this machine, or manage workers
-    #[command(after_help = "On SIGTERM, the worker lets its commands finish for --grace. After that, or on Ctrl-C, it \
+    #[command(
+        after_help = "On SIGTERM, the worker lets its commands finish for --grace. After that, or on Ctrl-C, it \
                             stops them and requeues their jobs.\n\n\
                             Examples:\n  \
                             raftq worker --queue etl --slots 4 --ram 8G\n  \
                             raftq worker -q etl --max-time 2h --exit-when-idle\n  \
-                            raftq worker list")]
+                            raftq worker list"
+    )]
     Worker(Box<nouns::WorkerNoun>),
     /// Start workers on demand through Slurm, LSF or local processes
     #[command(after_help = "Examples:\n  \

@@ -63,3 +63,6 @@ pub fn host_name() -> String {
     let name = sys::procfs::read("/proc/sys/kernel/hostname").unwrap_or_default();
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }
+
+/// The maximum number of concurrent jobs that a user can configure.
+pub const SLOTS_MAX: u32 = 1000;

@@ -52,6 +52,7 @@ pub mod process_table;
 pub mod responses;
 pub mod rows;
 pub mod rust_client;
+pub mod slurm;
 pub mod supervisor;
 pub mod tls;
 pub mod tokens;

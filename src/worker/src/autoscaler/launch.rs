@@ -6,7 +6,7 @@ use raftq_api::spec::exec_args::format_command_line;
 use raftq_types::resources::{GPU, ResourceRequests, Supplies, Supply, format_milli};
 
 use super::{allocation_time::worker_lifetime_s, setup, shape::WorkerShape, size::WorkerSize};
-use crate::remote::SLOTS_MAX;
+use crate::SLOTS_MAX;
 
 /// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;

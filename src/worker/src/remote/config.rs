@@ -5,10 +5,7 @@ use std::{path::PathBuf, time::Duration};
 use raftq_api::{ClaimedJob, Cores, LeasesAnswer, LeasesRequest};
 use raftq_client::Client;
 
-use crate::{Capacity, autoscaler::AllocationTime};
-
-/// The maximum number of concurrent jobs that a user can configure.
-pub const SLOTS_MAX: u32 = 1000;
+use crate::{Capacity, SLOTS_MAX, autoscaler::AllocationTime};
 
 /// The settings of a remote worker. A capacity that is `None` defaults to that of the whole machine.
 #[derive(Clone, Debug)]

@@ -19,7 +19,7 @@ mod stop_requests;
 mod stop_signals;
 mod task_input;
 
-pub use config::{Observer, RemoteWorkerConfig, SLOTS_MAX, WorkerContext};
+pub use config::{Observer, RemoteWorkerConfig, WorkerContext};
 pub use heartbeat::TTL_MS;
 
 use std::{cell::Cell, collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};

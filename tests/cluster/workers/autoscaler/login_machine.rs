@@ -1,7 +1,6 @@
 //! The autoscaler on a machine that must run no jobs, and whose loopback addresses the workers cannot reach.
 
-use super::slurm::Slurm;
-use crate::harness::{BINARY, Cli, Cluster, Tier, docs::examples::console_blocks, skip};
+use crate::harness::{BINARY, Cli, Cluster, Tier, docs::examples::console_blocks, skip, slurm::Slurm};
 
 /// Runs the autoscaler without any of Slurm's commands, and returns its error.
 fn rejection(cluster: &Cluster, server: &str) -> String {

@@ -1,11 +1,12 @@
 //! What jobs get from an allocation of a real Slurm: memory, cores, job steps and variables.
 
-use std::fs;
+use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{SOON, slurm::Slurm};
-use crate::harness::{Cluster, Session, Tier, eventually, skip};
+use crate::harness::{Cluster, Session, Tier, eventually, skip, slurm::Slurm};
+
+const SOON: Duration = Duration::from_secs(30);
 
 /// Runs a test with the autoscaler's `flags`, and a configuration that `site` can modify.
 fn with_slurm(site: fn(String) -> String, flags: &[&str], test: impl FnOnce(&Cluster, &Session, &Slurm)) {

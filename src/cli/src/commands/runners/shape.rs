@@ -2,8 +2,8 @@
 
 use raftq_types::limits::DEVICES_MAX;
 use raftq_worker::{
+    SLOTS_MAX,
     autoscaler::WorkerShape,
-    remote::SLOTS_MAX,
     resources::{NamedSupply, ResourceConfig},
 };
 

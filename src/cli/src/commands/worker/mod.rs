@@ -31,10 +31,10 @@ use std::{
 use raftq_api::Cores;
 use raftq_output::OutputLimits;
 use raftq_worker::{
-    OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions,
+    OutputSink, RunAsPolicy, SLOTS_MAX, SupervisorHandle, SupervisorOptions,
     autoscaler::AllocationTime,
     parse_variable_name,
-    remote::{self, RemoteWorkerConfig, SLOTS_MAX, WorkerContext},
+    remote::{self, RemoteWorkerConfig, WorkerContext},
     resources::{GpuSelection, NamedSupply, ResourceConfig},
     set_non_dumpable,
 };
