@@ -12,6 +12,7 @@ use raftq_types::{
 
 use super::conflict;
 use crate::{
+    commands::edit,
     context::ApplyContext,
     query::{key_owners::KeyOwner, resubmitted_list},
     rows::keys,
@@ -108,8 +109,12 @@ pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: O
     if is_changed && !owner_of(context, spec).has_tenant_of(&KeyOwner::of_stored(&stored), context.state) {
         return Err(StateCause::KeyOfOtherTenant { id }.into());
     }
+    let is_accepted = |merged: Spec| {
+        !context.state.rules().jobs_store_grants || edit::check_spec(context.view(), holder, &merged).is_ok()
+    };
     let takes_spec = || {
-        conflict::would_retry(context, holder, policy) && resubmitted_list::merged_spec(holder, &stored, spec).is_some()
+        conflict::would_retry(context, holder, policy)
+            && resubmitted_list::merged_spec(holder, &stored, spec).is_some_and(is_accepted)
     };
     let absorbs_request = holder.awaits_retry()
         && match policy {

@@ -151,7 +151,7 @@ async fn job_credential_changes_only_descendants() {
     }
 
     let removal = json!({ "jobs": [{ "old": unrelated }] });
-    cluster.post_json_as(&credential, "/v1/groups/g/replace", &removal).await.assert_status(403);
+    assert_eq!(cluster.post_json_as(&credential, "/v1/groups/g/replace", &removal).await.ok()["replaced"], json!([]));
     cluster.post_as(&credential, &format!("/v1/jobs/{unrelated}/signals"), r#"{"name":"go"}"#).await.ok();
     cluster.end().await;
 }
