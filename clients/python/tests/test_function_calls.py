@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import functools
+import hashlib
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from typing import Any
@@ -164,6 +165,22 @@ def test_calls_with_the_same_arguments_have_the_same_key(client: raftq.Client, n
         jobs = [job.refresh() for job in client.jobs()]
     assert len(jobs) == 6
     assert jobs[-1].fields["unique"] == "own"
+
+
+@pytest.mark.parametrize("options", [{}, {"kind": "reindex"}], ids=["function", "kind"])
+def test_unique_call_for_another_queue_gets_its_own_job(node: Node, options: dict[str, Any]) -> None:
+    client = node.client()
+    reindex: Any = client.task("reindex", queue="production", unique_call=True, **options)(lambda page: None)
+    released_key = hashlib.sha256(b'["reindex", [7], {}]').hexdigest()
+    stored = client.submit(**{**reindex.spec(7), "unique": released_key})
+
+    staging = reindex.using(queue="staging").delay(7)
+
+    assert staging.id != stored.id
+    assert reindex.delay(7).id == stored.id
+    stored.cancel()
+    assert reindex.using(queue="staging").delay(7).id == staging.id
+    assert reindex.delay(7).id not in (stored.id, staging.id)
 
 
 def test_patch_of_delay_covers_calls_with_options() -> None:

@@ -13,7 +13,7 @@ from fake_node import Mock, refusal
 from local_cluster import binary
 
 import raftq
-from raftq.functions.schedules import sync_in_background, sync_schedules
+from raftq.functions.schedules import sync_schedules
 from raftq.testing import Node
 
 MODULE = """
@@ -67,17 +67,17 @@ def test_run_of_undeclared_schedule_waits_until_a_deploy_removes_it(options: dic
             assert admin.job(admin.request("POST", "/v1/schedules/purge/run")["id"]).wait(60).result == "purged"
 
 
-def test_worker_fails_if_another_queue_has_its_schedule(mock: Mock) -> None:
-    mock.answers = [refusal("conflict", 409, cause="schedule_of_other_queue")]
-    client = raftq.Client(mock.address)
-    client.task("report", cron="@daily")(lambda: None)
-    worker = client.worker()
+def test_worker_exits_if_another_queue_has_its_schedule(
+    run: Run, client: raftq.Client, tmp_path: pathlib.Path, queue: str
+) -> None:
+    client.set_schedule("rival:tick", {"queue": "other", "body": "x"}, cron="@yearly")
+    (tmp_path / "rival.py").write_text(MODULE.format(queue=queue))
 
-    sync_in_background(client, client.functions.schedules, worker.abort).join(10)
+    worker = run("-m", "raftq", "worker", "rival", "--slots", "1")
 
-    assert worker.stopping
-    with pytest.raises(raftq.Conflict):
-        worker.check()
+    assert "cannot create the schedule for rival:tick" in worker.communicate(timeout=60)[1]
+    assert worker.returncode == 2
+    assert client.request("GET", "/v1/schedules/rival:tick")["spec"]["queue"] == "other"
 
 
 def test_prune_leaves_schedule_and_runs_of_another_queue(node: Node) -> None:

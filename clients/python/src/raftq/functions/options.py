@@ -18,6 +18,7 @@ from ..spec import CallKey, FunctionOptions, Spec, expand_shorthands, times_to_m
 from ..worker.error_text import PACKAGE
 from ..worker.task import Fail, Task
 from .naming import job_name
+from .routing import is_function_kind
 
 #: These options are not sent as job fields.
 CLIENT_OPTIONS = ("retry_on", "unique_call", "remove")
@@ -95,9 +96,11 @@ def states_default_policy(options: Mapping[str, Any], spec: Mapping[str, Any]) -
 
 
 def add_derived_key(spec: dict[str, Any], signature: inspect.Signature | None, call: Invocation) -> None:
-    """Gives a spec the key of its call, unless it has a written key. The cluster keeps the keys of tenants apart."""
+    """Gives a spec the key of its call, unless it has a written key. The cluster keeps tenants and queues apart."""
     if "unique" not in spec:
-        spec["unique"] = key_of(signature, call)
+        # With a plain kind, only the prefix tells the cluster that no user has written this digest.
+        key = key_of(signature, call)
+        spec["unique"] = key if is_function_kind(spec["kind"]) else CallKey(f"call-{key}")
 
 
 def key_of(signature: inspect.Signature | None, call: Invocation) -> CallKey:
