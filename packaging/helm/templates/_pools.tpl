@@ -4,10 +4,10 @@ A pool with `replicas: 0` has no objects.
 */}}
 {{- define "raftq.pools" -}}
 {{- $defaults := dict "slots" 1 "scratch" "10Gi" "resources" (dict "requests" (dict "cpu" "1" "memory" "1Gi") "limits" (dict "memory" "1Gi")) }}
-{{- $all := dict "worker" .Values.worker }}
+{{- $all := dict "worker" (and .Values.worker (merge (deepCopy .Values.worker) (pick $defaults "slots"))) }}
 {{- range $name, $pool := .Values.pools }}
   {{- if $pool }}
-    {{- $_ := set $all (printf "pool-%s" $name) (merge (deepCopy $pool) (omit $defaults (ternary "resources" "" (hasKey $pool "resources")) | deepCopy)) }}
+    {{- $_ := set $all (printf "pool-%s" $name) (merge (deepCopy $pool) (omit $defaults (ternary "resources" "" (kindIs "map" $pool.resources)) | deepCopy)) }}
   {{- end }}
 {{- end }}
 {{- $pools := dict }}
@@ -50,9 +50,9 @@ A pool with `replicas: 0` has no objects.
 {{- toYaml $pod }}
 {{- end }}
 
-{{/* Prints something if this container runs `raftq worker` instead of a program that uses a client library. */}}
+{{/* Prints something if this container's command ends with `raftq worker`. Any other command is a program that uses a client library. */}}
 {{- define "raftq.runsCommands" -}}
-{{- if eq (join " " .command) "raftq worker" }}yes{{ end }}
+{{- if and (eq (last .command) "worker") (eq (initial .command | last | default "" | base) "raftq") }}yes{{ end }}
 {{- end }}
 
 {{/*
@@ -90,6 +90,7 @@ spec:
       env:
         {{- include "raftq.client" .root | nindent 8 }}
         - { name: HOME, value: /tmp }
+        - { name: POD_NAME, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
       {{- include "raftq.container" .root | nindent 6 }}
       resources: {{ toJson .pool.resources }}
       volumeMounts:

@@ -8,13 +8,22 @@ A Deployment removes any of its pods, busy or not. A pool therefore only grows, 
 {{- $pools := include "raftq.pools" . | fromJson }}
 {{- range $part, $pool := $pools }}
 {{- if $pool.autoscaling }}
-{{- range $other := keys $pools }}
-{{- if hasPrefix (printf "%s-" $part) $other }}
-{{- fail (printf "cannot autoscale %s: the pods of %s would count as its own, because their names begin alike; rename one pool" $part $other) }}
-{{- end }}
-{{- end }}
 {{- $context := dict "root" $ "part" $part "pool" $pool }}
-{{- $worker := first (include "raftq.poolPod" $context | fromYaml).spec.containers }}
+{{- $pod := (include "raftq.poolPod" $context | fromYaml).spec }}
+{{- $worker := first $pod.containers }}
+
+{{- /* A worker's name must begin with its pod's name. By default, it begins with the hostname. */}}
+{{- $nameFlag := concat $worker.command $worker.args | join " " | regexFind "--name[= ][^ ]+" }}
+{{- if and (or $nameFlag $pod.hostNetwork $pod.hostname) (not (regexMatch "^--name.\\$\\(POD_NAME\\)" $nameFlag)) }}
+{{- fail (printf "cannot autoscale %s: KEDA would remove busy pods, because the workers are not named after them; pass --name=$(POD_NAME)" $part) }}
+{{- end }}
+
+{{- /* The prefix of the pool `gpu` also matches the workers of `gpu-large`. */}}
+{{- $busy := "busy_workers" }}
+{{- range $other, $_ := $pools }}
+{{- if hasPrefix (printf "%s-" $part) $other }}{{ $busy = printf "%s|#(!%%\"%s-%s-*\")#" $busy $name $other }}{{ end }}
+{{- end }}
+
 {{- $kinds := $pool.autoscaling.kinds }}
 {{- if include "raftq.runsCommands" $worker }}{{ $kinds = list "exec" "sleep" }}{{ end }}
 {{- $url := printf "https://%s-api.%s.svc:7401/v1/demand?exact=true&workers=%s-%s-&queues=%s" $name $.Release.Namespace $name $part (join "," $pool.queues | urlquery) }}
@@ -57,7 +66,7 @@ spec:
       target: "1"
       metricType: AverageValue
   triggers:
-    {{- range $trigger, $path := dict "busy" "busy_workers.#" "shapes" (printf "%s|#" $fitting) "jobs" (printf "[%s|0.jobs,!0].0" $fitting) }}
+    {{- range $trigger, $path := dict "busy" (printf "%s|#" $busy) "shapes" (printf "%s|#" $fitting) "jobs" (printf "[%s|0.jobs,!0].0" $fitting) }}
     - name: {{ $trigger }}
       type: metrics-api
       metadata:
