@@ -84,8 +84,8 @@ pub struct WorkerArgs {
     /// Claim the largest job that fits as the first job, and later jobs in the usual order
     #[arg(help_heading = "Capacity", long)]
     start_with_largest: bool,
-    /// Reserve one core for a job that requests none, and 1 GB for a job that requests no memory. For `raftq runners`
-    #[arg(long, hide = true)]
+    /// Reserve one core for a job that requests none, and 1 GB for a job that requests no memory
+    #[arg(help_heading = "Capacity", long)]
     reserve_default_share: bool,
     /// Exit after this time. The worker skips jobs whose estimate exceeds the remaining time, and requeues running jobs
     /// on exit [default: until shortly before a Slurm or LSF allocation expires, or unlimited]
