@@ -21,6 +21,10 @@ const BREAKS: &[(&str, &str)] = &[
     ("/receipt/properties/compensating is gone", COMPENSATION),
     ("/compensations is gone", COMPENSATION),
     ("/compensates_for is gone", COMPENSATION),
+    (
+        "\"tokens\"/schema/default is gone",
+        "Restoring a backup that has valid tokens needs `--keep-tokens` or `--no-tokens`",
+    ),
 ];
 const OLD_ACTIONS: &str = "The routes `kick` and `bury`, and the bulk action `bury`";
 const COMPENSATION: &str = "The compensation fields of the worker protocol";

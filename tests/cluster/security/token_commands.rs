@@ -264,7 +264,7 @@ fn token_edit_changes_roles_and_revoke_user_stops_all_work() {
     let id = &fs::read_to_string(&revoked_token).expect("the file exists")[6..14];
     let (code, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", id]);
     assert_eq!(code, Some(0), "{printed}");
-    assert!(printed.contains("schedules of gone stay active: nightly"), "{printed}");
+    assert!(printed.contains("can no longer call raftq or submit jobs: 1 schedule (nightly)"), "{printed}");
     let (_, printed) = Process::stderr(&cluster, &["--token-file", text(&ops), "token", "revoke", "--user", "gnoe"]);
     assert!(printed.contains("gnoe has no tokens"), "{printed}");
 }

@@ -302,6 +302,7 @@ const NEWER_FLAGS: &[&str] = &[
     "input",
     "key",
     "max-fails",
+    "no-credential",
     "on-conflict",
     "output",
     "per-request",

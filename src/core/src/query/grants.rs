@@ -63,7 +63,7 @@ impl State {
 
     /// Returns the identity of the token that answers for a job's work, if any does.
     pub fn responsible_token(&self, rows: &dyn RowReader, spec: &Spec) -> Option<TokenId> {
-        let (id, token) = self.current_token(rows, self.stored_grant(spec, GrantUse::Credential).token.as_ref()?)?;
+        let (id, token) = self.current_token(rows, self.stored_grant(spec, GrantUse::Submitter).token.as_ref()?)?;
         Some(token.identity(&id).clone())
     }
 

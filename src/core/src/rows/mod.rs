@@ -197,8 +197,8 @@ pub enum Row {
     SkippedSlots(Vec<Taken>),
     /// Requires feature level 17, as does `SharedLimitGroup`.
     Tokens(Vec<(TokenId, Token)>),
-    /// Like [`Row::SourcedLimitGroup`], with the queues of its jobs.
-    SharedLimitGroup(Box<LimitGroup>, LimitSources, Box<[Arc<str>]>),
+    /// Like [`Row::SourcedLimitGroup`], with the queue whose job has set a value.
+    SharedLimitGroup(Box<LimitGroup>, LimitSources, Arc<str>),
 }
 
 impl Row {

@@ -23,9 +23,9 @@ pub struct LimitGroup {
     /// The row stores the sources separately, and only if they are not the implied ones.
     #[serde(skip)]
     pub sources: LimitSources,
-    /// The queues whose jobs have named the group while tokens were required. The row stores them separately.
+    /// The queue of the job that last set a value while tokens were required. The row stores it separately.
     #[serde(skip)]
-    pub queues: Box<[Arc<str>]>,
+    pub set_in: Option<Arc<str>>,
 }
 
 /// Who has decided each value of a limit group.

@@ -302,12 +302,12 @@ impl TypedKey for keys::Limit {
     type Value = LimitGroup;
 
     fn encode(mut group: LimitGroup) -> Row {
-        let queues = std::mem::take(&mut group.queues);
+        let set_in = group.set_in.take();
         let has_only_max = group.rate.is_none() && group.delayed_until.is_none();
         let sources = group.sources;
         let group = LimitGroup { sources: LimitSources::default(), ..group };
         match group.max {
-            _ if !queues.is_empty() => Row::SharedLimitGroup(Box::new(group), sources, queues),
+            _ if let Some(queue) = set_in => Row::SharedLimitGroup(Box::new(group), sources, queue),
             _ if sources != group.implied_sources() => Row::SourcedLimitGroup(Box::new(group), sources),
             Some(max) if has_only_max && group.is_implicit => Row::LimitOfJobs(max),
             Some(max) if has_only_max => Row::Limit(max),
@@ -320,7 +320,9 @@ impl TypedKey for keys::Limit {
             Row::Limit(max) => LimitGroup { max: Some(max), ..LimitGroup::default() },
             Row::LimitOfJobs(max) => LimitGroup { max: Some(max), is_implicit: true, ..LimitGroup::default() },
             Row::LimitGroup(group) => *group,
-            Row::SharedLimitGroup(group, sources, queues) => return Some(LimitGroup { sources, queues, ..*group }),
+            Row::SharedLimitGroup(group, sources, queue) => {
+                return Some(LimitGroup { sources, set_in: Some(queue), ..*group });
+            }
             Row::SourcedLimitGroup(group, sources) => return Some(LimitGroup { sources, ..*group }),
             _ => return None,
         };

@@ -110,6 +110,16 @@ impl ShapeTable {
         self.tenants.uses(tenant)
     }
 
+    /// Returns the queues that have live jobs in a limit group.
+    pub fn queues_in<'a>(&'a self, limit: &'a Arc<str>) -> impl Iterator<Item = &'a Arc<str>> {
+        // A queue can have many tenants, so each step seeks the next queue.
+        let first_from = move |queue: Arc<str>| {
+            let user = self.limit_users.starting_at(Arc::new((limit.clone(), (queue, Arc::default())))).next()?;
+            (user.0 == *limit).then_some(&user.1.0)
+        };
+        std::iter::successors(first_from(Arc::default()), move |queue| first_from(format!("{queue}\0").into()))
+    }
+
     /// Returns the tenants of a queue that have live jobs in a limit group.
     pub fn tenants_in<'a>(&'a self, queue: &'a Arc<str>, limit: &'a Arc<str>) -> impl Iterator<Item = &'a Tenant> {
         let users = self.limit_users.starting_at(Arc::new((limit.clone(), (queue.clone(), Arc::default()))));

@@ -496,7 +496,7 @@ impl SnapshotManager {
         let is_valid = |token: &&Arc<Token>| token.state_at(founding.restoration.wall) == TokenValidity::Valid;
         match (founding.keeps_tokens, current.state.access().tokens.values().filter(is_valid).count()) {
             (Some(true), _) | (None, 0) => {}
-            (Some(false), _) => current.state.drop_tokens(),
+            (Some(false), _) => current.state.drop_tokens(self.replica.supported_level),
             (None, count) => return Err(RestoreError::TokensUndecided { count }),
         }
         invariants::check(&current.state);

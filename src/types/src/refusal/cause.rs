@@ -277,7 +277,7 @@ pub enum StateCause {
     LimitBlocksJobs {
         name: Box<str>,
     },
-    /// The job requests another value for a limit that jobs outside its grant use. Requires feature level 17, as does
+    /// The job would tighten a limit that jobs outside its grant use. Requires feature level 17, as does
     /// `ScheduleOfOtherQueue`.
     LimitOfOtherQueues {
         name: Box<str>,

@@ -471,7 +471,7 @@ fn describe_revoked_submitter(queue: &str) -> String {
 
 fn limit_of_other_queues(name: &str) -> String {
     format!(
-        "cannot change the limit {name}: it has another value, and jobs outside this token's queues use it; choose \
+        "cannot tighten the limit {name}: jobs outside this token's queues use it; choose \
          another name, or let an operator run `raftq limit set {name}`"
     )
 }

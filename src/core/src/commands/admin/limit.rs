@@ -8,12 +8,12 @@
 //!
 //! No job runs without its limits. A job cannot name a group that has no limit, and a removed limit stays until no live
 //! job names it. An operator's value always applies, and otherwise the strictest value that a job has requested since
-//! the group last had no pending jobs. A job changes no value that applies to queues outside its grant.
+//! the group last had no pending jobs. A job changes no group that queues outside its grant use.
 
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    access::{AuthMode, denial::ALL_QUEUES},
+    access::{AuthMode, grant::Grant},
     applied::{CommandResponse, Effect},
     command::LimitChange,
     job::{JobShape, Spec},
@@ -28,9 +28,6 @@ use crate::{
     rows::{LimitGroup, LimitSource},
     state::State,
 };
-
-/// A group that more queues have used counts as a group of all queues.
-const RECORDED_QUEUES_MAX: usize = 16;
 
 pub fn change_limit(context: &mut ApplyContext, name: &Arc<str>, change: &LimitChange) -> CommandResponse {
     if !context.state.rules().unbounded_classes && change.max.flatten().is_some() {
@@ -155,35 +152,43 @@ pub fn check_defined(state: &State, spec: &Spec, planned: &BTreeSet<Arc<str>>) -
     }
 }
 
-/// Rejects a spec that requests another value for a group which it may not change.
+/// Rejects a spec that would tighten a group for jobs outside its grant. A looser value is accepted, and changes
+/// nothing.
 pub fn check_scope(state: &State, spec: &Spec) -> Result<(), Refusal> {
-    for (name, max) in &spec.limits {
-        let Some(group) = state.limits.get(name).filter(|_| !may_change(state, spec, name)) else { continue };
-        let has_other_max = max.is_some() && *max != group.max && group.sources.max != LimitSource::Operator;
-        let rate = spec.rates.get(name).copied();
-        let has_other_rate = rate.is_some() && rate != group.rate && group.sources.rate != LimitSource::Operator;
-        if has_other_max || has_other_rate {
-            return Err(StateCause::LimitOfOtherQueues { name: (&**name).into() }.into());
-        }
+    match spec.limits.iter().find(|(name, max)| tightens_for_others(state, spec, name, *max)) {
+        Some((name, _)) => Err(StateCause::LimitOfOtherQueues { name: (&**name).into() }.into()),
+        None => Ok(()),
     }
-    Ok(())
 }
 
-/// Returns whether the spec's grant includes all queues that use the group.
-fn may_change(state: &State, spec: &Spec, name: &str) -> bool {
-    let grant = spec.grant.as_ref().filter(|_| state.access.mode == AuthMode::Require);
-    grant.zip(state.limits.get(name)).is_none_or(|(grant, group)| group.queues.iter().all(|queue| grant.reaches(queue)))
+fn tightens_for_others(state: &State, spec: &Spec, name: &Arc<str>, max: Option<u32>) -> bool {
+    let tightens = |group: &LimitGroup| tightened(group, max, spec.rates.get(name)) != (group.max, group.rate);
+    state.limits.get(name).is_some_and(tightens) && is_used_outside_grant(state, spec, name)
 }
 
-fn record_queue(group: &mut LimitGroup, queue: &Arc<str>) {
-    if group.queues.iter().any(|known| known == queue || **known == *ALL_QUEUES) {
-        return;
+fn is_used_outside_grant(state: &State, spec: &Spec, name: &Arc<str>) -> bool {
+    let Some((grant, group)) = enforced_grant(state, spec).zip(state.limits.get(name)) else { return false };
+    // The job that has set a value may have finished, but the next job of its queue will need that value again.
+    !group.set_in.iter().chain(state.shared.shapes.queues_in(name)).all(|queue| grant.reaches(queue))
+}
+
+/// Returns the group's values after a job has requested these.
+fn tightened(group: &LimitGroup, max: Option<u32>, rate: Option<&Rate>) -> (Option<u32>, Option<Rate>) {
+    let max = max.filter(|_| group.sources.max != LimitSource::Operator);
+    let rate = rate.copied().filter(|_| group.sources.rate != LimitSource::Operator);
+    (group.max.into_iter().chain(max).min(), group.rate.into_iter().chain(rate).reduce(Rate::within))
+}
+
+fn enforced_grant<'a>(state: &State, spec: &'a Spec) -> Option<&'a Grant> {
+    spec.grant.as_deref().filter(|_| state.access.mode == AuthMode::Require)
+}
+
+/// Gives a group the values that a job has requested.
+fn set_values(group: &mut LimitGroup, values: (Option<u32>, Option<Rate>), queue: Option<&Arc<str>>) {
+    if values != (group.max, group.rate) {
+        (group.max, group.rate) = values;
+        group.set_in = queue.cloned();
     }
-    group.queues = if group.queues.len() < RECORDED_QUEUES_MAX {
-        group.queues.iter().chain([queue]).cloned().collect()
-    } else {
-        [ALL_QUEUES.into()].into()
-    };
 }
 
 /// Lets a new job replace the values of earlier jobs in its idle groups, where no job still relies on them. Failed jobs
@@ -193,17 +198,17 @@ pub fn redefine_idle_groups(state: &mut State, spec: &Spec) {
         return;
     }
 
+    let queue = enforced_grant(state, spec).map(|_| &spec.queue);
     for (name, max) in &spec.limits {
-        if state.indexes.has_pending_jobs(name) || !state.limits.get(name).is_some_and(LimitGroup::is_defined) {
+        let is_idle =
+            !state.indexes.has_pending_jobs(name) && state.limits.get(name).is_some_and(LimitGroup::is_defined);
+        if !is_idle || is_used_outside_grant(state, spec, name) {
             continue;
         }
         state.edit_limit(name, |group| {
-            if group.sources.max == LimitSource::Jobs {
-                group.max = max.or(group.max);
-            }
-            if group.sources.rate == LimitSource::Jobs {
-                group.rate = spec.rates.get(name).copied().or(group.rate);
-            }
+            let max = max.filter(|_| group.sources.max == LimitSource::Jobs);
+            let rate = spec.rates.get(name).copied().filter(|_| group.sources.rate == LimitSource::Jobs);
+            set_values(group, (max.or(group.max), rate.or(group.rate)), queue);
         });
     }
 }
@@ -215,24 +220,17 @@ pub fn create_for_spec(state: &mut State, spec: &Spec) {
         return replay::cardinality::create_limit_groups(state, spec);
     }
 
+    let queue = enforced_grant(state, spec).map(|_| &spec.queue);
     for (name, max) in &spec.limits {
-        let rate = spec.rates.get(name).copied();
         let is_reference = declared_groups(spec).all(|declared| declared != name);
         let pins = is_reference && state.limits.explicit_count() < limits::LIMIT_GROUPS_MAX;
-        let records_queue = spec.grant.is_some() && state.access.mode == AuthMode::Require;
         // A revived job has not passed `check_scope` with the group's current values.
-        let tightens = may_change(state, spec, name);
+        let is_barred = tightens_for_others(state, spec, name, *max);
 
         state.edit_limit(name, |group| {
             group.is_implicit = !group.is_defined() || (group.is_implicit && !pins);
-            if records_queue {
-                record_queue(group, &spec.queue);
-            }
-            if tightens && group.sources.max != LimitSource::Operator {
-                group.max = group.max.into_iter().chain(*max).min();
-            }
-            if tightens && group.sources.rate != LimitSource::Operator {
-                group.rate = group.rate.into_iter().chain(rate).reduce(Rate::within);
+            if !is_barred {
+                set_values(group, tightened(group, *max, spec.rates.get(name)), queue);
             }
 
             // The job that was planned to define the group has been rejected with a dependency, so this job must wait.

@@ -8,6 +8,7 @@
 
 use raftq_types::{
     command::{EntryClocks, QueueEntry},
+    feature_level::FeatureLevel,
     ids::{Index, JobId, LeaseId, WallMs},
     job::LeaderTerm,
 };
@@ -77,11 +78,16 @@ impl State {
     }
 
     /// Removes the tokens that the backup contained. The authentication mode and the jobs' grants are unchanged.
-    pub fn drop_tokens(&mut self) {
+    ///
+    /// The backup can be of an older level than `next_level`, to which the new cluster will rise.
+    pub fn drop_tokens(&mut self, next_level: FeatureLevel) {
+        let level = self.level();
+        self.set_level(level.max(next_level));
         self.preserve_tokens_at_upgrade();
         for id in self.access.tokens.keys().cloned().collect::<Vec<_>>() {
             self.remove_token(&id);
         }
+        self.set_level(level);
     }
 }
 

@@ -320,6 +320,21 @@ fn job_whose_token_was_revoked_before_grants_keeps_only_its_steps() {
 }
 
 #[test]
+fn drop_tokens_of_backup_from_before_grants_keeps_the_rights_of_jobs() {
+    let mut replica = replica();
+    replica.state.set_level(FeatureLevel(16));
+    token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "test"]);
+    let parent = Spec { token: Some("aaaaaaaa".into()), ..spec("build") };
+    submitted(by_ann(&mut replica, "aaaaaaaa", None, submission_of(parent)));
+
+    replica.state.drop_tokens(FeatureLevel::NEWEST);
+
+    replica.state.set_level(FeatureLevel::NEWEST);
+    token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
+    assert!(accepts_child(&mut replica, spec("test")));
+}
+
+#[test]
 fn job_may_change_batch_of_other_user_only_with_its_own_role_operate() {
     let mut replica = replica();
     token_of_ann(&mut replica, "aaaaaaaa", &[Role::Submit], &[]);

@@ -13,7 +13,7 @@ use crate::rows::{Row, RowKey, RowReader};
 #[test]
 fn submission_tightens_global_limit_unless_an_operator_has_set_it() {
     let mut replica = replica();
-    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build"]);
+    token(&mut replica, "aaaaaaaa", &[Role::Submit], &["build", "prod"]);
     token(&mut replica, "wwwwwwww", &[Role::Work], &[]);
     apply_command(&mut replica, submission_of(Spec { limits: vec![("db".into(), Some(3))], ..spec("prod") }));
     apply_command(&mut replica, Command::Limit { name: "set".into(), max: Some(20) });

@@ -70,6 +70,18 @@ async fn rerun_and_scheduled_run_take_no_tenant_or_run_as_from_the_requester() {
 }
 
 #[tokio::test]
+async fn define_schedule_again_gives_it_the_requesters_user() {
+    let cluster = SecuredCluster::start(1).await;
+    let definition = format!(r#"{{"cron":"@yearly","spec":{COMMAND}}}"#);
+
+    for user in ["ann", "bob"] {
+        let token = cluster.token(user, &["operate"], &[]).await;
+        assert_eq!(cluster.put_as(&token, "/v1/schedules/s", &definition).await.ok()["created_by"], user);
+    }
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn replace_by_key_brings_own_grant_only_to_own_job() {
     let cluster = SecuredCluster::start(1).await;
     let spec =
@@ -153,6 +165,8 @@ async fn revoke_names_dependent_work_and_hands_it_only_to_an_equal_token() {
     revoke(&second, json!({ "hand_over_to": revoked.id() })).await.assert_status(409);
 
     let heir = cluster.token("ann", &["operate"], &["q"]).await;
+    let confined = token_with(&cluster, "ann", json!({ "run_as": "etl" })).await;
+    revoke(&confined, json!({ "hand_over_to": heir.id() })).await.assert_invalid("hand_over_to");
     revoke(&heir, json!({ "hand_over_to": heir.id() })).await.assert_invalid("hand_over_to");
     revoke(&second, json!({ "hand_over_to": heir.id() })).await.ok();
     let last = cluster.token("ann", &["operate"], &[]).await;
@@ -189,14 +203,21 @@ async fn submit_with_restricted_token_changes_no_limit_of_other_queues() {
     let staging = cluster.token("staging", &["submit"], &["stg"]).await;
     let spec = |queue: &str, limit: &str| json!({ "kind": "x", "queue": queue, "limits": [limit] }).to_string();
     for limit in ["db:30", "db:20", "mail:5/s"] {
-        cluster.submit_as(&production, &spec("prod", limit)).await;
+        let job = cluster.submit_as(&production, &spec("prod", limit)).await;
+        cluster.post_as(&production, &format!("/v1/jobs/{job}/cancel"), "").await.ok();
+    }
+    for (token, queue, limit) in [(&staging, "stg", "shared:5"), (&production, "prod", "shared")] {
+        cluster.submit_as(token, &spec(queue, limit)).await;
     }
 
-    for limit in ["db:1", "db:50", "mail:1/s"] {
+    for limit in ["db:1", "mail:1/s", "shared:4"] {
         let response = cluster.post_as(&staging, "/v1/jobs", &spec("stg", limit)).await;
         assert_eq!(response.error_details()["cause"], "limit_of_other_queues", "{limit}");
     }
-    cluster.submit_as(&staging, &spec("stg", "db:20")).await;
+    for limit in ["db:50", "shared:50"] {
+        cluster.submit_as(&staging, &spec("stg", limit)).await;
+    }
+    assert_eq!(cluster.get_as(&cluster.admin, "/v1/limits").await.ok()["limits"][0]["max"], 20);
 
     cluster.put_as(&cluster.admin, "/v1/limits/db", r#"{"max":10}"#).await.ok();
     cluster.submit_as(&staging, &spec("stg", "db:1")).await;
