@@ -236,7 +236,6 @@ pub struct Spec {
     pub run_as: Option<String>,
     /// Whether the command can call raftq and submit jobs as its submitter. Set it to false for untrusted code.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(extend("default" = true)))]
     pub credential: Option<bool>,
     /// Seconds to sleep, instead of running a command.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -324,7 +323,6 @@ pub struct OpSpec {
     pub run_as: Option<String>,
     /// Whether the command can call raftq and submit jobs as its submitter. Set it to false for untrusted code.
     #[serde(skip_serializing_if = "Option::is_none")]
-    #[cfg_attr(test, schemars(extend("default" = true)))]
     pub credential: Option<bool>,
     /// Seconds to sleep, instead of running a command.
     #[serde(skip_serializing_if = "Option::is_none", alias = "seconds")]
