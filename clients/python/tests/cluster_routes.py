@@ -111,8 +111,13 @@ def check_authentication(contract: Contract, cluster: Cluster) -> None:
     invoke("editToken", "abcdefgh", body={"name": "m", "roles": ["submit", "read"], "queues": [], "run_as": None})
     invoke("editToken", "abcdefgh", body={"colour": 1}, expect=400)
 
+    secret = {"id": "bcdefghi", "sha256": "1" * 64, "overlap_ms": 60_000, "expires_at": 10**13}
+    invoke("renewToken", "abcdefgh", body=secret)
+    invoke("renewToken", "abcdefgh", body={"colour": 1}, expect=400)
+
     invoke("revokeToken", "abcdefgh", body={"at": 10**13})
     invoke("revokeToken", "abcdefgh")
+    invoke("revokeToken", "bcdefghi")
     invoke("listTokens")
     invoke("deleteToken", "abcdefgh")
     for name in ("revokeToken", "deleteToken"):
@@ -134,7 +139,7 @@ def check_restore(contract: Contract, cluster: Cluster) -> None:
     with closing(Cluster(cluster.directory / "other", 1)) as other:
         other.start_uninitialized(1)
         contract.invoke("restore", body=b"nothing", node=other.addresses[1], expect=400)
-        contract.invoke("restore", body=backup, node=other.addresses[1], after_job=10**6, paused="false")
+        contract.invoke("restore", body=backup, node=other.addresses[1], after_job=10**6, paused="false", tokens="true")
 
 
 def check_recovery(contract: Contract, cluster: Cluster) -> None:

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::{AuthMode, Role, Roles},
+    access::{AuthMode, Role, Roles, grant::Grant},
     applied::CommandResponse,
     command::{Command, CommandRequest, NewToken, TokenChange},
     ids::JobId,
@@ -43,7 +43,17 @@ impl Client {
         Self { id, user }
     }
 
-    pub fn run(&self, replica: &mut Replica, command: Command) -> CommandResponse {
+    /// Sends a command as a node does, which stores the token's grant in new jobs.
+    pub fn run(&self, replica: &mut Replica, mut command: Command) -> CommandResponse {
+        if let Command::Submit { jobs, .. } = &mut command
+            && replica.state.rules().jobs_store_grants
+        {
+            let grant = Arc::new(Grant::of_token(&self.id, &replica.state.access().tokens[&self.id]));
+            for spec in jobs.iter_mut().flatten() {
+                Arc::make_mut(spec).grant = Some(grant.clone());
+            }
+        }
+
         let command = Command::As(self.id.clone(), Box::new(command));
         replica.send(CommandRequest { principal: self.user.into(), key: None, command })
     }

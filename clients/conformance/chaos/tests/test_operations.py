@@ -147,7 +147,7 @@ def lose_everything_and_restore(site):
         site.lose_disk(machine)
     site.signal_workers(signal.SIGCONT)
 
-    site.create_cluster(oldest, "--restore", "backup", "--keys", "keyring.json")
+    site.create_cluster(oldest, "--restore", "backup", "--keep-tokens", "--keys", "keyring.json")
     site.run("resume", "--all")
     (site.directory / "backup").unlink()
 
