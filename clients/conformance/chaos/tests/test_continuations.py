@@ -38,7 +38,7 @@ KEPT_FOR_SAME_KIND = {
 #: These describe the ops, or one submission.
 NOT_KEPT = {
     *("args", "argv", "body", "cwd", "env", "env_file", "kind", "max_ram_mb", "ops", "run_as", "shell", "sleep"),
-    *("stderr_file", "stdin_file", "stdout_file"),
+    *("credential", "stderr_file", "stdin_file", "stdout_file"),
     *("as", "delay_ms", "depends", "expire_ms", "later_expire_ms", "on_conflict", "reason", "run_at_ms", "unique_until"),
 }
 WAIT = {"name": "turn", "type": "signal", "signal": "turn"}
