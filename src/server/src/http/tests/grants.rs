@@ -239,6 +239,19 @@ async fn retry_with_restricted_grant_tightens_no_limit_of_other_queues() {
 }
 
 #[tokio::test]
+async fn submit_with_restricted_token_tightens_any_limit_while_tokens_are_optional() {
+    let cluster = SecuredCluster::start(1).await;
+    let staging = cluster.token("staging", &["submit"], &["stg"]).await;
+    cluster.submit_as(&cluster.admin, r#"{"kind":"x","queue":"prod","limits":["db:20"]}"#).await;
+    cluster.set_auth_mode("observe").await;
+
+    cluster.submit_as(&staging, r#"{"kind":"x","queue":"stg","limits":["db:1"]}"#).await;
+
+    assert_eq!(cluster.get_as(&cluster.admin, "/v1/limits").await.ok()["limits"][0]["max"], 1);
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn change_to_unrestricted_job_needs_all_queues() {
     let cluster = SecuredCluster::start(1).await;
     let path = format!("/v1/jobs/{}", cluster.submit_as(&cluster.admin, COMMAND).await);
