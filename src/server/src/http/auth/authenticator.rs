@@ -61,7 +61,7 @@ enum AuthError {
     /// The token has expired or was revoked. A client that has the secret is allowed to learn the token's identity and
     /// the date.
     ExpiredOrRevoked {
-        reason: &'static str,
+        denial: Denial,
         message: String,
     },
 }
@@ -351,19 +351,21 @@ impl AuthError {
             }
             _ => return Self::Denied(denial),
         };
-        Self::ExpiredOrRevoked { reason: denial.reason(), message }
+        Self::ExpiredOrRevoked { denial, message }
     }
 
     /// A revocation is meant to stop the token's holder, so it applies even while tokens are optional.
     fn is_revocation(&self) -> bool {
-        self.reason() == Denial::Revoked { at: WallMs(0) }.reason()
+        matches!(
+            self,
+            Self::Denied(Denial::Revoked { .. }) | Self::ExpiredOrRevoked { denial: Denial::Revoked { .. }, .. }
+        )
     }
 
     fn reason(&self) -> &'static str {
         match self {
             Self::Malformed(_) => "malformed",
-            Self::Denied(denial) => denial.reason(),
-            Self::ExpiredOrRevoked { reason, .. } => reason,
+            Self::Denied(denial) | Self::ExpiredOrRevoked { denial, .. } => denial.reason(),
         }
     }
 }
