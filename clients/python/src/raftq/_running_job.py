@@ -82,7 +82,7 @@ def identify(job_id: int, attempt: Attempt, run_at: datetime | None, *, owns_pro
 
 
 def share_with_pools() -> None:
-    """Lets the `multiprocessing` children of this process see which job it runs, because their environment cannot change."""
+    """Publishes the running job's ID in a file, because `multiprocessing` children keep their initial environment."""
     if sys.platform == "linux":
         _process.pool_file = _anonymous_file()
         os.environ[POOL_VARIABLE] = f"/proc/{os.getpid()}/fd/{_process.pool_file}"
@@ -166,7 +166,7 @@ def check_submission() -> None:
 
 
 def _current_job() -> int | None:
-    """Returns 0 or `None` if no handler is running. Only `None` leaves the answer to the environment."""
+    """Returns the running job's ID, 0 in an idle pool, or `None` if the caller should read the environment."""
     job = _context_job.get()
     # A forked process never learns that the job in its copy of the context has ended.
     if (job is None or job.process != os.getpid()) and (pool_job := _job_of_pool()) is not None:

@@ -38,7 +38,7 @@ endpoints! {
 
         /// Gives a token a new secret.
         ///
-        /// The secret has its own ID, but the token's jobs and schedules carry on, and changes apply to all of its secrets.
+        /// The secret has its own ID, but the token's jobs and schedules continue, and changes apply to all of its secrets.
         RenewToken(String) = Post "/tokens/{id}/renew", AdministerAll, body: api::RenewRequest => api::TokenIdResponse;
 
         /// Revokes a token, now or at a later time.

@@ -108,7 +108,7 @@ pub struct RevokeRequest {
     /// Requeues the jobs that the workers of the token's user hold.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub release: bool,
-    /// An equal token, which then answers for this token's jobs and schedules.
+    /// A token with at least the same permissions, which takes over this token's jobs and schedules.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::TokenId>"))]
     pub hand_over_to: Option<Arc<str>>,
@@ -157,7 +157,7 @@ pub struct TokenView {
     pub revoked_at: Option<WallMs>,
     /// When a reachable node last saw the token.
     pub last_used_at: Option<WallMs>,
-    /// The token that answers for this one's work: its newest renewal, or the token to which the work was handed over.
+    /// The token that now owns this token's jobs and schedules: the newest renewal, or the target of a handover.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::TokenId>"))]
     pub successor: Option<Arc<str>>,

@@ -1,5 +1,5 @@
-//! Decides what a job may do now: its stored grant, narrowed by the current state of its token
-//! (docs/reference/security-model.md, Grants).
+//! Computes a job's effective permissions by intersecting the stored grant with the submitting token's current
+//! permissions (docs/reference/security-model.md, Grants).
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,17 +18,17 @@ use crate::{
 /// The number of generations within which a job counts as a command's descendant.
 const GENERATIONS_MAX: usize = 32;
 
-/// What needs a job's rights. The two differ only for jobs from before feature level 17.
+/// The operation being authorized. The stored grant depends on this only for jobs from before feature level 17.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GrantUse {
-    /// A command's credential, or the jobs that come with a finish.
+    /// A request with a command's credential, or the child jobs that a finishing job submits.
     Credential,
     /// A workflow's steps and continuations, and a failure notification.
     Submitter,
 }
 
 impl State {
-    /// Returns the rights with which the job was submitted, or else those that it had at the upgrade.
+    /// Returns the job's grant. Before feature level 17, jobs stored none, so theirs is derived from the user's tokens.
     pub fn stored_grant(&self, spec: &Spec, purpose: GrantUse) -> Arc<Grant> {
         spec.grant.clone().unwrap_or_else(|| {
             let tokens = self.access.tokens_at_upgrade.as_deref().unwrap_or(&self.access.tokens);
@@ -42,7 +42,7 @@ impl State {
         narrow(&grant, self.current_token(rows, id).map(|(_, token)| token).as_deref())
     }
 
-    /// Follows a token's renewals and handovers to the token that answers for its work.
+    /// Follows renewals and handovers to the token that now owns the jobs and schedules of token `id`.
     pub fn current_token(&self, rows: &dyn RowReader, id: &TokenId) -> Option<(TokenId, Arc<Token>)> {
         let mut id = id.clone();
         // An administrator can create a token with the ID of a deleted one, which could close a cycle.
@@ -61,7 +61,7 @@ impl State {
         self.access.tokens.get(id).cloned().or_else(former)
     }
 
-    /// Returns the identity of the token that answers for a job's work, if any does.
+    /// Returns the identity of the token that now owns the job.
     pub fn responsible_token(&self, rows: &dyn RowReader, spec: &Spec) -> Option<TokenId> {
         let (id, token) = self.current_token(rows, self.stored_grant(spec, GrantUse::Submitter).token.as_ref()?)?;
         Some(token.identity(&id).clone())
@@ -75,7 +75,7 @@ impl State {
                 return true;
             }
 
-            // A child copies its parent's sender, which is the shorter way up, unless that sender is too old.
+            // Following the sender skips generations. A job with a lower ID than `ancestor` cannot be a descendant.
             let next = senders.into_iter().flatten().find(|id| *id > ancestor);
             let Some(stored) = next.and_then(|id| self.changes.read(rows, keys::Spec(id))) else { return false };
             senders = [sender_of(&stored.spec), stored.spec.parent];
@@ -84,7 +84,7 @@ impl State {
     }
 }
 
-/// Narrows a grant by its token. An expired token takes nothing away, and a missing one everything.
+/// Intersects a grant with the token's permissions. Expiry is ignored. A revoked or missing token permits nothing.
 pub(super) fn narrow(grant: &Grant, token: Option<&Token>) -> Grant {
     token.filter(|token| token.revoked_at.is_none()).map_or_else(Grant::nothing, |token| grant.narrowed_by(token))
 }

@@ -36,7 +36,7 @@ pub struct JobIdentity {
 
 #[derive(Clone, Debug)]
 enum RightsSource {
-    /// The job's grant, and the token that answers for it, if the grant has a token.
+    /// The job's grant, and the token that now owns the job, if any.
     Grant(Arc<Grant>, Option<(TokenId, Arc<Token>)>),
     /// The token that submitted the job, before feature level 17.
     Token(Option<TokenId>),
@@ -92,7 +92,7 @@ impl JobIdentity {
         Some(Grant { sender: Some(self.lease.job), ..Grant::clone(grant) })
     }
 
-    /// Takes the place of [`Self::grant_for_children`] before feature level 17.
+    /// Replaces [`Self::grant_for_children`] before feature level 17.
     pub fn submitting_token(&self) -> Option<&TokenId> {
         let RightsSource::Token(token) = &self.source else { return None };
         token.as_ref()
@@ -120,7 +120,7 @@ impl AccessState {
         Ok(JobPermissions { token: Arc::new(token), submitter: Arc::new(submitter) })
     }
 
-    /// Returns the rights of a job, unless they no longer include submitting.
+    /// Returns the job's effective permissions, or `None` if they lack the role `submit`.
     fn submitter_of(&self, job: &JobIdentity, now: WallMs) -> Option<Token> {
         let submitter = match &job.source {
             RightsSource::Token(id) => user_tokens::credential_source(&self.tokens, &job.user, id.as_ref(), now)?,

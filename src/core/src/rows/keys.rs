@@ -225,7 +225,7 @@ macro_rules! row_keys {
             BatchOwners(batch: u64) = INDEX 101 Independent;
             /// Indexes jobs by a digest of each file that receives their output. Requires feature level 16.
             StreamFile(file: u64, job: JobId) = INDEX 140 Independent;
-            /// A deleted token that still answers for its jobs, or leads to the token that does. Requires feature level
+            /// A deleted token that still owns jobs, or links to the token that owns them now. Requires feature level
             /// 17, as does the next kind.
             FormerToken(id: TokenId) = INDEX 150 Independent;
             /// The tokens as they were when the cluster reached feature level 17. The first change to a token writes it.

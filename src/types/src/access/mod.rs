@@ -51,7 +51,7 @@ pub struct Token {
     pub purpose: TokenPurpose,
     /// For a renewal, the ID of the token's first secret. Requires feature level 17, as does `successor`.
     pub first: Option<TokenId>,
-    /// The token that answers for this one's work: its newest renewal, or the token to which the work was handed over.
+    /// The token that now owns this token's jobs and schedules: the newest renewal, or the target of a handover.
     pub successor: Option<TokenId>,
 }
 

@@ -350,7 +350,7 @@ pub enum TokenChange {
     Join(Box<JoinChange>),
     /// Requires feature level 17, as does `HandOver`.
     Renew { id: TokenId, renewal: Box<Renewal> },
-    /// Revokes a token, and lets an equal token answer for its jobs and schedules.
+    /// Revokes a token, and transfers its jobs and schedules to an equivalent token.
     HandOver { id: TokenId, to: TokenId },
 }
 

@@ -56,7 +56,7 @@ def undeclared_schedules(client: Client) -> list[str]:
 
 
 def _is_from_decorator(client: Client, name: str) -> bool:
-    """Another application can have a function of the same name, but has other queues."""
+    """Also checks the queue, because another application can have a function of the same name."""
     spec = stored_spec(client, name)
     return (spec.get("meta") or {}).get(MARKER) == name and spec["queue"] in client.functions.queues
 

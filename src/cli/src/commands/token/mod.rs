@@ -63,7 +63,7 @@ enum TokenCommand {
     Set(EditArgs),
     /// Give a token a new secret
     #[command(
-        after_help = "The new secret has its own ID. The token's jobs and schedules carry on, even if you revoke or \
+        after_help = "The new secret has its own ID. The token's jobs and schedules continue, even if you revoke or \
                             delete the old ID.\n\n\
                             Examples:\n  raftq token renew k3f9x2ab --overlap 24h > new-token"
     )]

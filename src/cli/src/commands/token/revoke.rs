@@ -30,7 +30,7 @@ pub struct RevokeArgs {
     /// Cancel the user's jobs, including running jobs, and pause the user's schedules
     #[arg(long)]
     cancel_jobs: bool,
-    /// Let this token of the same user answer for the jobs and schedules [default: they lose their rights]
+    /// Transfer the jobs and schedules to this token of the same user [default: they lose their rights]
     #[arg(long, value_name = "ID", value_parser = units::parse_name, conflicts_with_all = ["user", "cancel_jobs"])]
     hand_over_to: Option<String>,
     /// Revoke all of this user's tokens. Implies --release and --cancel-jobs

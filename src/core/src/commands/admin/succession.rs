@@ -1,8 +1,8 @@
-//! Passes a token's work on to another token: to its renewal, which has the same identity and a new secret, or to an
-//! equal token when it is revoked.
+//! Token renewal and handover. A renewal adds a secret with the same identity. A handover revokes a token and transfers
+//! the token's jobs and schedules to an equivalent token.
 //!
-//! Each secret keeps its own ID, so that it can be listed, revoked and deleted like any token. Its `successor` leads to
-//! the token that answers for its work ([`crate::State::current_token`]).
+//! Each secret is stored as a token with a separate ID, and can be listed, revoked and deleted separately. `successor`
+//! links to the token that now owns the jobs and schedules ([`crate::State::current_token`]).
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use raftq_types::{
 use super::access::{check_new_id, revoke, store, unknown};
 use crate::{context::ApplyContext, rows::keys};
 
-/// Gives the token `id` a new secret. The ID of any of its earlier secrets means the same.
+/// Adds a secret to a token. `id` can name any of the token's secrets.
 pub fn renew(context: &mut ApplyContext, id: &TokenId, renewal: &Renewal) -> Result<(), Refusal> {
     let (newest_id, newest) = newest_secret(context, id)?;
     if newest.purpose != TokenPurpose::General {
@@ -28,7 +28,7 @@ pub fn renew(context: &mut ApplyContext, id: &TokenId, renewal: &Renewal) -> Res
     }
     check_new_id(context, &renewal.id, &newest.user)?;
 
-    // The first secret leads straight to the newest, even if it was deleted, because grants name it.
+    // Grants store the first secret's ID, so that record always links to the newest secret, even after deletion.
     let identity = newest.identity(&newest_id).clone();
     let overlap_end = WallMs(context.wall().0.saturating_add(renewal.overlap_ms));
     for old in secrets_of(context, &identity).iter().chain([&identity, &newest_id]) {
@@ -50,7 +50,7 @@ pub fn renew(context: &mut ApplyContext, id: &TokenId, renewal: &Renewal) -> Res
     Ok(())
 }
 
-/// Revokes the token `id` with all of its secrets, and lets the token `to` answer for its jobs and schedules.
+/// Revokes all secrets of token `id`, and transfers the jobs and schedules to token `to`.
 pub fn hand_over(context: &mut ApplyContext, id: &TokenId, to: &TokenId) -> Result<(), Refusal> {
     let (old_id, old) = newest_secret(context, id)?;
     let (heir_id, heir) = newest_secret(context, to)?;
@@ -76,14 +76,14 @@ pub fn hand_over(context: &mut ApplyContext, id: &TokenId, to: &TokenId) -> Resu
     Ok(())
 }
 
-/// Returns the listed secrets of the token with this identity that are not revoked.
+/// Returns the secrets with this identity that are neither revoked nor deleted.
 pub fn secrets_of(context: &ApplyContext, identity: &TokenId) -> Vec<TokenId> {
     let tokens = context.state.access.tokens.iter();
     let secrets = tokens.filter(|(id, token)| token.identity(id) == identity && token.revoked_at.is_none());
     secrets.map(|(id, _)| id.clone()).collect()
 }
 
-/// Follows the renewals of a listed token, but no handover.
+/// Returns the newest secret of token `id`. Does not follow handovers.
 fn newest_secret(context: &ApplyContext, id: &TokenId) -> Result<(TokenId, Arc<Token>), Refusal> {
     let token = context.state.access.tokens.get(id).ok_or_else(|| unknown(id))?;
     let identity = token.identity(id);
@@ -100,7 +100,7 @@ fn newest_secret(context: &ApplyContext, id: &TokenId) -> Result<(TokenId, Arc<T
     }
 }
 
-/// Changes a token, whether it is listed or was deleted.
+/// Updates a token, or the record of a deleted token.
 fn update(context: &mut ApplyContext, id: &TokenId, change: impl FnOnce(&mut Token)) {
     let Some(token) = context.state.listed_or_former_token(context.rows, id) else { return };
     let mut token = Arc::unwrap_or_clone(token);

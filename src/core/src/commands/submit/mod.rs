@@ -76,7 +76,7 @@ pub fn submit(
         return CommandResponse::Refused(refusal);
     }
 
-    let jobs = other_work::separate_tenants(context, jobs, default_policy);
+    let jobs = other_work::separate_keys(context, jobs, default_policy);
     let submission = prepare(context, &jobs, default_policy);
     submit_or_retry(context, &submission, atomicity)
 }
@@ -129,7 +129,7 @@ pub fn resubmit(
         return CommandResponse::Refused(refusal);
     }
 
-    let jobs = &*other_work::separate_tenants(context, jobs, OnConflict::SkipSucceeded);
+    let jobs = &*other_work::separate_keys(context, jobs, OnConflict::SkipSucceeded);
 
     // The first plan matches the lines with existing jobs. The second plans new jobs for those that are outdated.
     let submission = prepare(context, jobs, OnConflict::SkipSucceeded);
@@ -156,7 +156,7 @@ pub fn resubmit(
 
 /// Submits jobs on behalf of another command, which has checked its own request.
 pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomicity: Atomicity) -> SubmitResults {
-    let jobs = other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let jobs = other_work::separate_keys(context, jobs, OnConflict::Keep);
     let plans = prepare(context, &jobs, OnConflict::Keep).plan(context);
     if atomicity.aborts(&plans) { abort(plans) } else { execute_plans(context, plans, OnConflict::Keep) }
 }
@@ -165,7 +165,7 @@ pub fn submit_batch(context: &mut ApplyContext, jobs: &[BatchItem], atomicity: A
 pub fn submit_scheduled(context: &mut ApplyContext, job: Arc<Spec>) -> Result<Submitted, Refusal> {
     let default_policy =
         if context.state.rules().schedules_ignore_failed_jobs { OnConflict::AddIfFailed } else { OnConflict::Keep };
-    let jobs = other_work::separate_tenants(context, &[Ok(job)], default_policy).into_owned();
+    let jobs = other_work::separate_keys(context, &[Ok(job)], default_policy).into_owned();
     let plans = prepare(context, &jobs, default_policy).plan(context);
     execute_plans(context, plans, default_policy).remove(0)
 }
@@ -178,7 +178,7 @@ pub fn submit_in_place_of(context: &mut ApplyContext, old: JobId, job: Arc<Spec>
 
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
 pub fn submit_deferred(context: &mut ApplyContext, jobs: &[BatchItem]) -> SubmitResults {
-    let jobs = other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let jobs = other_work::separate_keys(context, jobs, OnConflict::Keep);
     let submission = Submission { reserved_capacity: 0, ..prepare(context, &jobs, OnConflict::Keep) };
     let plans = submission.plan(context);
     execute_plans(context, plans, submission.default_policy)
@@ -186,7 +186,7 @@ pub fn submit_deferred(context: &mut ApplyContext, jobs: &[BatchItem]) -> Submit
 
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
 pub fn find_rejections(context: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(usize, Refusal)> {
-    let jobs = other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let jobs = other_work::separate_keys(context, jobs, OnConflict::Keep);
     let plans = prepare(context, &jobs, OnConflict::Keep).plan(context);
     plans.into_iter().enumerate().filter_map(|(position, plan)| Some((position, plan.err()?))).collect()
 }

@@ -21,8 +21,8 @@ use crate::{
 /// A client without a token sends no user, and may well be the same person as any other.
 const ANONYMOUS: &str = "anonymous";
 
-/// Gives each job its tenant's own key, if another tenant has its derived key. Likewise for the queue of a call.
-pub fn separate_tenants<'a>(
+/// Rewrites each derived key that another tenant already uses, and each function call's key that another queue uses.
+pub fn separate_keys<'a>(
     context: &ApplyContext,
     jobs: &'a [BatchItem],
     default_policy: OnConflict,

@@ -126,7 +126,7 @@ fn is_repaired(context: &ApplyContext, child: JobId) -> bool {
 
 /// Submits an atomic batch. An error includes the position of the rejected job.
 fn submit_all(context: &mut ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Result<Vec<Child>, (usize, Refusal)> {
-    let jobs = &*submit::other_work::separate_tenants(context, jobs, OnConflict::Keep);
+    let jobs = &*submit::other_work::separate_keys(context, jobs, OnConflict::Keep);
     cycles::check(context, parent, jobs)?;
     let results = context.with_parent(Parent::Step(parent), |context| {
         submit::submit_batch(context, jobs, submit::Atomicity::AllOrNothing)

@@ -1,5 +1,5 @@
-//! The rights of jobs that store no grant. Before feature level 17, they followed from all tokens of the job's user, and
-//! since then from those tokens as they were at the upgrade.
+//! Derives permissions for jobs that store no grant, from all tokens of the job's user. Below feature level 17, the
+//! current tokens are used. From that level on, a copy of the tokens at the upgrade is used.
 
 use std::sync::Arc;
 
@@ -29,7 +29,7 @@ pub fn grant_at_upgrade(tokens: &Tokens, spec: &Spec, purpose: GrantUse) -> Gran
 
     match submitter_token(tokens, user, spec.token.as_ref()) {
         Some((id, combined)) if combined.roles.allows(Role::Submit) => {
-            // If several tokens contribute, none of them alone answers for the job.
+            // If several tokens contribute, no single token owns the job.
             let mut sources = tokens_for(tokens, user).into_iter().filter(|(_, token)| can_submit(token));
             let only_source = sources.next().filter(|_| sources.next().is_none());
             Grant { token: only_source.map(|(id, _)| id.clone()), ..Grant::of_token(&id, &combined) }

@@ -295,7 +295,7 @@ fn workflow_from_before_grants_keeps_the_rights_that_it_had_at_the_upgrade() {
     assert!(!accepts_step(&mut replica, "prod"), "a later token adds nothing");
 
     revoke(&mut replica, "aaaaaaaa");
-    assert!(!accepts_step(&mut replica, "test"), "her only token at the upgrade answers for the job");
+    assert!(!accepts_step(&mut replica, "test"), "her only token at the upgrade owns the job");
 }
 
 #[test]
@@ -316,7 +316,7 @@ fn job_whose_token_was_revoked_before_grants_keeps_only_its_steps() {
     revoke(&mut replica, "bbbbbbbb");
 
     assert!(!accepts_child(&mut replica, spec("test")));
-    assert!(accepts_step(&mut replica, "test"), "neither of her other tokens answers for it alone");
+    assert!(accepts_step(&mut replica, "test"), "neither of her other tokens owns it alone");
 }
 
 #[test]

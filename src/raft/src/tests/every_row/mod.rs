@@ -66,8 +66,13 @@ fn full_spec() -> Arc<Spec> {
         }));
         spec.ops.push(OpSpec::new("exec", Payload::Args(Json(r#"{"shell":"ls","stdout_file":"/log"}"#.into()))));
         spec.forced_user = Some("etl".into());
-        let (token, queues, tenant) = (Some("bbbbbbbb".into()), vec!["*".into()], Some("t".into()));
-        spec.grant = Some(Arc::new(Grant { token, queues, tenant, sender: Some(JobId(1)), ..Grant::unrestricted() }));
+        spec.grant = Some(Arc::new(Grant {
+            token: Some("bbbbbbbb".into()),
+            queues: vec!["*".into()],
+            tenant: Some("t".into()),
+            sender: Some(JobId(1)),
+            ..Grant::unrestricted()
+        }));
         spec.revision = Some(7);
         spec.table = Some(raftq_types::job::SourceTable::Only("t.csv".into()));
         let (name, group, directory) = ("a".into(), "g".into(), Some("/srv".into()));
