@@ -49,7 +49,8 @@ impl ApplyContext<'_> {
     pub fn index_finished(&mut self, job: &Job) {
         let [_, added] = SearchTerm::for_finished_job(job).map(|term| self.insert_term(job.id.into(), term));
         if !job.archived {
-            self.state.finished_counts.add(&job.shape.queue, job.state(), added);
+            let state = &mut *self.state;
+            state.finished_counts.add(&job.shape.queue, job.state(), added, &state.totals);
         }
     }
 

@@ -15,4 +15,9 @@ impl State {
         }
         counts
     }
+
+    /// Counts the finished jobs that [`Self::state_counts`] omits, because too many queues have finished jobs.
+    pub fn other_state_counts(&self) -> StateCounts {
+        self.finished_counts.others()
+    }
 }

@@ -145,8 +145,8 @@ impl State {
             && (drain, pool, settings) == (&other.drain, &other.pool, &other.settings)
             && (paused, learned) == (&other.paused, &other.learned)
             && (limits, turns, paused_workers) == (&other.limits, &other.turns, &other.paused_workers)
-            && (finished_counts, paused_devices) == (&other.finished_counts, &other.paused_devices)
-            && *gpu_pauses == other.gpu_pauses
+            && finished_counts.agrees_with(&other.finished_counts)
+            && (paused_devices, gpu_pauses) == (&other.paused_devices, &other.gpu_pauses)
             && (halting, upgrade, plain_jobs_from) == (&other.halting, &other.upgrade, &other.plain_jobs_from)
             && (deferred_children, failure_command, notices)
                 == (&other.deferred_children, &other.failure_command, &other.notices)

@@ -206,7 +206,6 @@ impl State {
         state.keys = IdempotencyKeys::load(rows);
         state.single_keys = SingleUseKeys::load(rows);
         state.ended_index = FinishedIndex::load(rows);
-        state.finished_counts = FinishedCounts::load(rows);
         state.workers = WorkerRegistry::load(rows);
         state.feasibility_scan = FeasibilityScan::load(rows);
         state.environments = EnvironmentTable::load(rows);
@@ -214,6 +213,7 @@ impl State {
         state.owners = Owners::load(rows);
         state.retention = RetentionTable::load(rows);
         state.totals = TotalsByQueue::load(rows);
+        state.finished_counts = FinishedCounts::load(rows, &state.totals);
         state.dependencies = DependencyIndex::load(rows, &state.live);
         state.deferred_children = DeferredChildren::load(rows);
         state.waits = WaitIndex::load(rows);

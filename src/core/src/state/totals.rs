@@ -75,6 +75,10 @@ impl TotalsByQueue {
         }
     }
 
+    pub fn contains(&self, queue: &str) -> bool {
+        self.by_queue.contains_key(queue)
+    }
+
     /// Returns the queues that are counted individually.
     pub fn queues(&self) -> impl Iterator<Item = (&Arc<str>, Ends)> {
         self.by_queue.iter().filter(|(queue, _)| &***queue != OTHERS).map(|(queue, ends)| (queue, *ends))

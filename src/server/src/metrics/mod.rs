@@ -64,7 +64,9 @@ pub fn write(
         view.query(|reading| settings::SettingsSample::collect(reading.state(), now, scope)).write(text);
         write_queues_and_workers(view, now, scope, text);
         write_schedules(view, scope, text);
-        queues::write_states(view.query(|reading| reading.state().state_counts()), scope, text);
+        let (counts, others) =
+            view.query(|reading| (reading.state().state_counts(), reading.state().other_state_counts()));
+        queues::write_states(counts, others, scope, text);
         view.query(|reading| attempts::write_suspected_gpus(reading.state(), scope, text));
     }
 

@@ -83,7 +83,12 @@ pub fn write_queues(samples: &[QueueSample], text: &mut PrometheusWriter) {
 }
 
 /// Writes the jobs by state for the queues with the most unfinished jobs, and for the rest.
-pub fn write_states(counts: BTreeMap<Arc<str>, StateCounts>, scope: Option<&ReadScope>, text: &mut PrometheusWriter) {
+pub fn write_states(
+    counts: BTreeMap<Arc<str>, StateCounts>,
+    others: StateCounts,
+    scope: Option<&ReadScope>,
+    text: &mut PrometheusWriter,
+) {
     let visible = counts.into_iter().filter(|(queue, _)| scope.is_none_or(|scope| scope.includes_queue(queue)));
     let mut queues: Vec<_> = visible.collect();
     queues.sort_by_key(|(_, counts)| {
@@ -92,6 +97,9 @@ pub fn write_states(counts: BTreeMap<Arc<str>, StateCounts>, scope: Option<&Read
     });
 
     let mut samples: BTreeMap<&str, StateCounts> = BTreeMap::new();
+    if scope.is_none() && others != StateCounts::default() {
+        samples.insert(OTHER, others);
+    }
     for (rank, (queue, counts)) in queues.iter().enumerate() {
         samples.entry(if rank < QUEUES_MAX { queue } else { OTHER }).or_default().add(counts);
     }

@@ -13,7 +13,7 @@ const MEASUREMENT_TIME_MIN: Duration = Duration::from_secs(120);
 
 /// Builds the statistics. The rates come from the `events` that this node has counted.
 pub fn stats(state: &State, events: &EventLog, scope: Option<&ReadScope>) -> StatsResponse {
-    let mut states = StateCounts::default();
+    let mut states = if scope.is_none() { state.other_state_counts() } else { StateCounts::default() };
     for (queue, counts) in state.state_counts() {
         if scope.is_none_or(|scope| scope.includes_queue(&queue)) {
             states.add(&counts);
