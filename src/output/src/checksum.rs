@@ -10,31 +10,47 @@ use std::{
     io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
 };
 
 use bytes::Bytes;
 use raftq_common::sync::Mutex;
 
-use super::layout::{Segment, SegmentSeal};
+use super::layout::{ChangeTime, Segment, SegmentSeal};
 
 const CHUNK_BYTES: u64 = 64 << 10;
-const CACHED_SEGMENTS_MAX: usize = 4096;
+const DEFAULT_CACHED_SEGMENTS_MAX: usize = 4096;
+/// The memory of one cached result, with its path and the checksums of a segment of the default size.
+pub const CACHED_SEGMENT_BYTES: usize = 512;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct SegmentVerifier {
     cache: Mutex<HashMap<PathBuf, Verification>>,
+    cached_max: AtomicUsize,
 }
 
 #[derive(Clone, Debug)]
 struct Verification {
     /// The result applies only while the file has this change time.
-    changed: (i64, i64),
+    changed: ChangeTime,
     /// The checksum of each chunk, or `None` if the segment is corrupt.
     chunks: Option<Arc<[u32]>>,
 }
 
+impl Default for SegmentVerifier {
+    fn default() -> Self {
+        Self { cache: Mutex::default(), cached_max: AtomicUsize::new(DEFAULT_CACHED_SEGMENTS_MAX) }
+    }
+}
+
 impl SegmentVerifier {
+    pub fn set_cached_max(&self, segments: usize) {
+        self.cached_max.store(segments, Ordering::Relaxed);
+    }
+
     /// Whether the segment is known to be corrupt. Does not read the file.
     pub fn is_corrupt(&self, segment: &Segment) -> bool {
         let Some(seal) = segment.name.seal else { return false };
@@ -93,10 +109,11 @@ impl SegmentVerifier {
             tracing::warn!(file = %segment.path.display(), "output file is corrupt and is treated as missing");
         }
         let mut cache = self.cache.lock();
-        if cache.len() >= CACHED_SEGMENTS_MAX {
+        let cached_max = self.cached_max.load(Ordering::Relaxed);
+        if cache.len() >= cached_max {
             // Corrupt segments stay known until they are repaired, unless there are too many.
             cache.retain(|_, cached| cached.chunks.is_none());
-            if cache.len() > CACHED_SEGMENTS_MAX / 2 {
+            if cache.len() > cached_max / 2 {
                 cache.clear();
             }
         }

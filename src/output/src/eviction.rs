@@ -54,12 +54,13 @@ impl OutputStore {
         loop {
             // Locked per attempt, so that writes continue during a long eviction.
             let writers = self.write_lock();
-            let Some((attempt, usage)) = self.next_victim(&cursor) else { break };
-
-            let age = Duration::from_millis(now_ms.saturating_sub(usage.written_ms));
             let is_short = deficit > 0 && self.measure_disk().is_some_and(|disk| disk.free < reserve_bytes(disk));
-            let is_over_limit = self.disk_bytes() > limit && age >= grace;
-            if !is_short && !is_over_limit {
+            if !is_short && self.disk_bytes() <= limit {
+                break;
+            }
+
+            let Some((attempt, usage)) = self.next_victim(&mut cursor) else { break };
+            if !is_short && Duration::from_millis(now_ms.saturating_sub(usage.written_ms)) < grace {
                 break;
             }
 
@@ -84,7 +85,7 @@ impl OutputStore {
         let mut freed = 0;
         while freed < wanted {
             let _writers = self.write_lock();
-            let Some((attempt, usage)) = self.next_victim(&cursor) else { break };
+            let Some((attempt, usage)) = self.next_victim(&mut cursor) else { break };
             freed += self.evict(attempt, usage, &mut cursor);
         }
         freed
@@ -103,7 +104,7 @@ impl OutputStore {
         let mut cursor = EvictionCursor::default();
 
         while let Some(limit) = self.limits.all_bytes.filter(|limit| self.disk_bytes() + needed > *limit) {
-            let Some((attempt, usage)) = self.next_victim(&cursor) else {
+            let Some((attempt, usage)) = self.next_victim(&mut cursor) else {
                 let error = format!("running commands use all {} MB that output.node_mb allows", limit >> 20);
                 return Err(io::Error::new(io::ErrorKind::StorageFull, error));
             };
@@ -115,7 +116,7 @@ impl OutputStore {
                 self.credit.store(credit, Ordering::Relaxed);
                 break;
             }
-            let Some((attempt, usage)) = self.next_victim(&cursor) else { return Err(no_space_error(disk)) };
+            let Some((attempt, usage)) = self.next_victim(&mut cursor) else { return Err(no_space_error(disk)) };
             let freed = self.evict(attempt, usage, &mut cursor);
             self.credit.fetch_add(freed, Ordering::Relaxed);
         }
@@ -131,14 +132,11 @@ impl OutputStore {
         let already_stored = self.index().usage_of(attempt.job).get(&attempt.lease).map_or(0, |usage| usage.disk_bytes);
         let mut free_bytes = self.capacity().free_bytes.saturating_add(already_stored);
 
-        let mut cursor = EvictionCursor::default();
+        let index = self.index();
+        let mut older = index.disk_bytes_before(copy.written_ms, attempt);
         while free_bytes < needed {
-            let older = self.next_victim(&cursor).filter(|(_, usage)| usage.written_ms < copy.written_ms);
-            let Some((victim, usage)) = older else { return false };
-            cursor.after = Some((usage.written_ms, victim));
-            if victim != attempt {
-                free_bytes = free_bytes.saturating_add(usage.disk_bytes);
-            }
+            let Some(disk_bytes) = older.next() else { return false };
+            free_bytes = free_bytes.saturating_add(disk_bytes);
         }
         true
     }
@@ -152,18 +150,26 @@ impl OutputStore {
         let below_limit = (self.size_limit() / 10 * 9).saturating_sub(self.disk_bytes());
         let on_disk =
             self.measure_disk().map_or(u64::MAX, |disk| disk.free.saturating_sub(reserve_bytes(disk) / 8 * 9));
-        let oldest_ms = self.index().oldest(None).map(|(_, usage)| usage.written_ms);
+        let oldest_ms = self.index().oldest_ms();
         ReplicaCapacity { free_bytes: below_limit.min(on_disk), oldest_ms, expired_ms: 0 }
     }
 
-    fn next_victim(&self, cursor: &EvictionCursor) -> Option<(AttemptId, DiskUsage)> {
-        if cursor.errors.len() >= FAILURES_MAX { None } else { self.index().oldest(cursor.after) }
+    /// Finds the oldest closed attempt, and loads the groups that can contain it. The caller holds the write lock.
+    fn next_victim(&self, cursor: &mut EvictionCursor) -> Option<(AttemptId, DiskUsage)> {
+        let mut last_loaded = None;
+        while cursor.errors.len() < FAILURES_MAX {
+            let victim = self.index().oldest(cursor.after);
+            last_loaded = self.index().older_group(last_loaded, victim.map(|(_, usage)| usage.written_ms));
+            let Some((_, group)) = last_loaded else { return victim };
+            cursor.errors.extend(self.load_group(group, |job| self.refresh(job)).err());
+        }
+        None
     }
 
     /// Returns the freed bytes.
     fn evict(&self, attempt: AttemptId, usage: DiskUsage, cursor: &mut EvictionCursor) -> u64 {
-        cursor.after = Some((usage.written_ms, attempt));
         if let Err(error) = self.delete_files(attempt) {
+            cursor.after = Some((usage.written_ms, attempt));
             cursor.errors.push(error);
             return 0;
         }

@@ -14,7 +14,7 @@ impl OutputStore {
     /// because the next cluster reuses the same job IDs. The files are not deleted, because they may belong to a
     /// cluster that is about to be restored.
     pub fn quarantine(&self) -> io::Result<Option<PathBuf>> {
-        let groups = layout::list_group_dirs(self.root())?;
+        let groups = layout::list_groups(self.root())?;
         if groups.is_empty() {
             return Ok(None);
         }
@@ -24,7 +24,7 @@ impl OutputStore {
         DirBuilder::new().mode(0o700).create(&destination)?;
 
         for group in groups {
-            fs::rename(group.path(), destination.join(group.file_name()))?;
+            fs::rename(group.path_in(self.root()), group.path_in(&destination))?;
         }
         self.index().clear();
         Ok(Some(destination))

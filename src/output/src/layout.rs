@@ -1,8 +1,9 @@
 //! The names of segment files and their directories.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fs, io,
+    ops::RangeInclusive,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
     time::Duration,
@@ -19,6 +20,13 @@ pub const BLOCK_BYTES: u64 = 4096;
 const JOBS_PER_GROUP: u64 = 1000;
 /// The unit of `st_blocks`, regardless of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
+
+/// The inode change time in seconds and nanoseconds, which reveals that something modified a file.
+pub type ChangeTime = (i64, i64);
+
+/// The consecutive jobs whose directories share a parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct JobGroup(u64);
 
 /// The length and checksum of a closed segment. They are part of the file name, so they cost no inode and survive any
 /// tool that copies files.
@@ -37,13 +45,12 @@ pub struct SegmentName {
 }
 
 /// A segment file at the time of a listing.
-#[derive(Clone, Debug, Hash)]
+#[derive(Clone, Debug)]
 pub struct Segment {
     pub name: SegmentName,
     pub path: PathBuf,
     pub usage: DiskUsage,
-    /// The inode change time in seconds and nanoseconds, which reveals that something modified the file.
-    pub changed: (i64, i64),
+    pub changed: ChangeTime,
 }
 
 /// The files in one job's directory.
@@ -53,6 +60,21 @@ pub struct JobDirListing {
     pub segments: Vec<Segment>,
     /// `LEASE.copy.MEMBER` files, in which older versions recorded second copies.
     pub markers: Vec<PathBuf>,
+}
+
+impl JobGroup {
+    pub(super) fn of(job: JobId) -> Self {
+        Self(job.0 / JOBS_PER_GROUP)
+    }
+
+    pub(super) fn jobs(self) -> RangeInclusive<JobId> {
+        let first = self.0.saturating_mul(JOBS_PER_GROUP);
+        JobId(first)..=JobId(first.saturating_add(JOBS_PER_GROUP - 1))
+    }
+
+    pub(super) fn path_in(self, root: &Path) -> PathBuf {
+        root.join(self.0.to_string())
+    }
 }
 
 impl SegmentName {
@@ -114,7 +136,7 @@ impl JobDirListing {
 }
 
 pub fn job_directory(root: &Path, job: JobId) -> PathBuf {
-    root.join((job.0 / JOBS_PER_GROUP).to_string()).join(job.to_string())
+    JobGroup::of(job).path_in(root).join(job.to_string())
 }
 
 /// Lists the segments that `is_wanted` selects. Unknown files are ignored, and a missing directory is empty.
@@ -145,15 +167,12 @@ pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::R
     }
 }
 
-/// The directories that contain job directories.
-pub fn list_group_dirs(root: &Path) -> io::Result<Vec<fs::DirEntry>> {
-    let mut groups = entries(root)?;
-    groups.retain(|group| number(group).is_some());
-    Ok(groups)
+pub fn list_groups(root: &Path) -> io::Result<BTreeSet<JobGroup>> {
+    numbered_entries(root, JobGroup)
 }
 
-pub fn list_jobs(group: &Path) -> io::Result<Vec<JobId>> {
-    Ok(entries(group)?.iter().filter_map(number).map(JobId).collect())
+pub fn list_jobs(root: &Path, group: JobGroup) -> io::Result<BTreeSet<JobId>> {
+    numbered_entries(&group.path_in(root), JobId)
 }
 
 /// Removes a job's directory and its group, if they are empty.
@@ -187,8 +206,12 @@ fn is_marker(name: &str) -> bool {
     name.split_once(".copy.").is_some_and(|(lease, member)| lease.parse::<u64>().and(member.parse::<u64>()).is_ok())
 }
 
-fn number(entry: &fs::DirEntry) -> Option<u64> {
-    entry.file_name().to_str()?.parse().ok()
+fn numbered_entries<T: Ord>(directory: &Path, from_number: fn(u64) -> T) -> io::Result<BTreeSet<T>> {
+    let parse = |entry: fs::DirEntry| entry.file_name().to_str()?.parse().ok().map(from_number);
+    match fs::read_dir(directory).and_then(|found| found.filter_map(|entry| entry.map(parse).transpose()).collect()) {
+        Err(error) if is_missing(&error) => Ok(BTreeSet::new()),
+        numbered => numbered,
+    }
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<fs::DirEntry>> {

@@ -9,7 +9,7 @@
 //! **A stream is a list of segments, each named after its offset.** A duplicate piece therefore changes nothing, a lost
 //! piece leaves a gap of known size, and deleting files drops the middle of an endless stream.
 //!
-//! **The files are the only durable record.** An in-memory index caches their sizes and ages, and a periodic scan
+//! **The files are the only durable record.** A bounded index caches their sizes and ages, and a periodic scan
 //! corrects it. Operators may delete files or copy them in at any time.
 //!
 //! **A corrupt segment is treated as missing.** Nothing here is synced, so the checksum also detects corruption from a
@@ -23,10 +23,13 @@ mod eviction;
 mod foreign_cluster;
 mod index;
 mod layout;
+#[cfg(test)]
+mod memory_tests;
 mod reader;
 mod repair;
 mod replicas;
 mod store;
+mod summaries;
 mod sweep;
 #[cfg(test)]
 mod tests;
@@ -40,6 +43,7 @@ use serde::{Deserialize, Serialize};
 
 pub use eviction::EvictionStats;
 pub use index::{DiskUsage, DueAttempt};
+pub use layout::JobGroup;
 pub use repair::CorruptSegment;
 pub use replicas::{AttemptInventory, Inventory, ReplicaCapacity, StreamInventory};
 pub use store::{OutputLimits, OutputStore, StoreError};

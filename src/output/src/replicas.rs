@@ -4,7 +4,6 @@
 
 use std::{
     collections::BTreeSet,
-    hash::{DefaultHasher, Hash, Hasher},
     io,
     sync::Arc,
     time::{Duration, Instant},
@@ -119,14 +118,27 @@ impl OutputStore {
         self.index().unreplicated_count()
     }
 
-    /// At most `count` attempts whose second copy needs a check, newest first.
+    /// Whether attempts that [`Self::due_attempts`] does not return yet need a check.
+    pub fn has_unloaded_due_attempts(&self) -> bool {
+        self.index().due_groups().next().is_some()
+    }
+
+    /// Loads more attempts for [`Self::due_attempts`], once those of the previous call have been checked.
+    pub fn load_due_attempts(&self) -> io::Result<()> {
+        let Some(group) = self.index().begin_group_check() else { return Ok(()) };
+        self.load_group(group, |job| self.synchronize(job).map(drop))
+    }
+
+    /// At most `count` loaded attempts whose second copy needs a check, newest first.
     pub fn due_attempts(&self, count: usize) -> Vec<DueAttempt> {
         self.index().due().take(count).collect()
     }
 
     /// The total length of the attempts that need a check.
     pub fn due_bytes(&self) -> u64 {
-        self.index().due().map(|due| due.usage.length).fold(0, u64::saturating_add)
+        let index = self.index();
+        let unloaded = index.due_groups().map(|(_, length)| length);
+        index.due().map(|due| due.usage.length).chain(unloaded).fold(0, u64::saturating_add)
     }
 
     /// Records which member has a second copy. Returns false if the attempt has changed since the check and is still
@@ -203,15 +215,17 @@ impl OutputStore {
         segments.retain(|segment| segment.name.lease == attempt.lease);
 
         // Unchanged files are read once per process. Reading all output at every check would saturate the disk.
-        let fingerprint = fingerprint(&segments);
-        let verified = self.index().fingerprint(attempt);
-        if verified != Some(fingerprint) {
+        let Some(changed) = segments.iter().map(|segment| segment.changed).max() else {
+            return Ok(AttemptInventory::default());
+        };
+        let verified = self.index().verified(attempt);
+        if verified.is_none_or(|verified| verified < changed) {
             segments.iter().try_for_each(|segment| self.verifier.verify(segment))?;
         }
 
         let has_corrupt_segments = segments.iter().any(|segment| self.verifier.is_corrupt(segment));
         if !has_corrupt_segments {
-            self.index().set_fingerprint(attempt, fingerprint);
+            self.index().set_verified(attempt, changed);
         } else if verified.is_some() {
             // Only the first detection schedules a repair. Two members with corrupt copies would otherwise keep
             // triggering each other's checks.
@@ -234,10 +248,4 @@ fn stream_inventory(segments: &[Segment]) -> StreamInventory {
     let is_trimmed = segments.len() >= SEGMENTS_MAX
         && matches!(ranges[..], [(0, _), (resumes, _)] if resumes == segments[SEGMENTS_MAX / 2].name.offset);
     StreamInventory { ranges, is_trimmed }
-}
-
-fn fingerprint(segments: &[Segment]) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    segments.hash(&mut hasher);
-    hasher.finish()
 }

@@ -17,8 +17,8 @@ use raftq_types::ids::JobId;
 
 use super::{
     AttemptId, EvictionStats, Stream,
-    checksum::SegmentVerifier,
-    index::OutputIndex,
+    checksum::{CACHED_SEGMENT_BYTES, SegmentVerifier},
+    index::{ENTRY_BYTES, OutputIndex},
     layout::{self, Segment},
     threads::{IoClass, IoLimiter},
     writer::StreamWriter,
@@ -124,6 +124,12 @@ impl OutputStore {
         }
     }
 
+    /// Bounds the memory of the index and of the cached checksums. No file is deleted for it.
+    pub fn limit_memory(&self, bytes: usize) {
+        self.index().set_entries_max(bytes / 8 * 7 / ENTRY_BYTES);
+        self.verifier.set_cached_max(bytes / 8 / CACHED_SEGMENT_BYTES);
+    }
+
     /// Runs `work` on one of the few threads that may wait for the output disk.
     pub async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
@@ -140,6 +146,10 @@ impl OutputStore {
     /// The piece cannot be written, or another piece of this attempt has just failed.
     pub fn put(&self, attempt: AttemptId, stream: Stream, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let mut writers = self.write_lock();
+        if !writers.contains_key(&attempt) {
+            // If the directory is unreadable, the write reports it.
+            drop(self.load_job(attempt.job));
+        }
         // Opened first, so that the write cannot evict earlier parts of its own attempt.
         self.index().open(attempt);
         let state = writers.entry(attempt).or_default();
@@ -189,7 +199,7 @@ impl OutputStore {
         self.index().open_attempts()
     }
 
-    /// Each attempt with files, and whether it is open.
+    /// Each attempt with files, and whether it is open. After [`Self::limit_memory`], closed attempts can be missing.
     pub fn attempts(&self) -> Vec<(AttemptId, bool)> {
         self.index().attempts()
     }
@@ -206,9 +216,16 @@ impl OutputStore {
 
     /// Schedules the files of a deleted job for [`Self::clean_up_deleted_jobs`]. Does not access the disk.
     pub fn schedule_job_cleanup(&self, job: JobId) {
-        let has_files = !self.index().usage_of(job).is_empty();
-        if has_files {
-            self.deleted.lock().insert(job);
+        let index = self.index();
+        if index.usage_of(job).is_empty() && !index.is_summarized(job) {
+            return;
+        }
+
+        let mut deleted = self.deleted.lock();
+        if index.entries_max().is_some_and(|entries_max| deleted.len() >= entries_max) {
+            self.request_sweep();
+        } else {
+            deleted.insert(job);
         }
     }
 
@@ -218,10 +235,24 @@ impl OutputStore {
         for _ in 0..CLEANUP_JOBS_MAX {
             let Some(job) = self.deleted.lock().pop_first() else { break };
             removed = removed.and(self.remove_job(job));
-            // The write lock is not fair, so give a waiting write the chance to take it.
-            std::thread::yield_now();
         }
         removed
+    }
+
+    /// Deletes the files of a deleted job, and discards the pieces that are still in transit.
+    pub fn remove_job(&self, job: JobId) -> io::Result<()> {
+        // The write lock is not fair, so a series of removals gives a waiting write the chance to take it.
+        std::thread::yield_now();
+        let mut writers = self.write_lock();
+        for (_, state) in writers.iter_mut().filter(|(attempt, _)| attempt.job == job) {
+            *state = AttemptWriter { is_deleted: true, ..AttemptWriter::default() };
+        }
+
+        let loaded = self.load_job(job);
+        let directory = self.directory(job);
+        let removed = layout::ignore_missing(fs::remove_dir_all(&directory));
+        layout::remove_empty_directories(&directory);
+        loaded.and(removed).and(self.refresh(job))
     }
 
     /// Whether [`Self::clean_up_deleted_jobs`] has more to do.
@@ -279,19 +310,9 @@ impl OutputStore {
         *self.problem.lock() = Some((error, Instant::now()));
     }
 
-    pub(super) fn remove_job(&self, job: JobId) -> io::Result<()> {
-        let mut writers = self.write_lock();
-        for (_, state) in writers.iter_mut().filter(|(attempt, _)| attempt.job == job) {
-            *state = AttemptWriter { is_deleted: true, ..AttemptWriter::default() };
-        }
-        let directory = self.directory(job);
-        let removed = layout::ignore_missing(fs::remove_dir_all(&directory));
-        layout::remove_empty_directories(&directory);
-        removed.and(self.refresh(job))
-    }
-
     /// Deletes the files of an attempt. The caller holds the write lock.
     pub(super) fn delete_files(&self, attempt: AttemptId) -> io::Result<()> {
+        self.load_job(attempt.job)?;
         let segments = self.segments(attempt)?;
         let removals = segments.iter().map(|segment| layout::ignore_missing(fs::remove_file(&segment.path)));
         let removed = removals.fold(Ok(()), io::Result::and).and(self.refresh(attempt.job));
@@ -310,6 +331,13 @@ impl OutputStore {
         let usage = listing.usage(&directory);
         self.index().set_usage(job, &usage);
         Ok(())
+    }
+
+    /// Loads the attempts of a job. This must precede a change in their size, because a summary cannot tell the old
+    /// size. The caller holds the write lock.
+    pub(super) fn load_job(&self, job: JobId) -> io::Result<()> {
+        let is_summarized = self.index().is_summarized(job);
+        if is_summarized { self.refresh(job) } else { Ok(()) }
     }
 
     /// The segments of both streams, including corrupt ones.

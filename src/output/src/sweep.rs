@@ -6,7 +6,7 @@ use raftq_types::ids::{JobId, LeaseId};
 
 use super::{
     AttemptId, OutputStore,
-    layout::{self, JobDirListing},
+    layout::{self, JobDirListing, JobGroup},
 };
 
 /// A newer empty directory may belong to a copy in progress, because `rsync` creates directories before their files.
@@ -19,31 +19,34 @@ impl OutputStore {
         let is_first = !self.is_scanned.swap(true, Ordering::Relaxed);
         let cutoff_ms = if is_first { u64::MAX } else { now_ms.saturating_sub(EMPTY_DIRECTORY_AGE_MS) };
 
-        let mut jobs = self.jobs();
-        let mut scanned = Ok(());
-        let groups = layout::list_group_dirs(self.root())?;
-        for group in &groups {
-            match layout::list_jobs(&group.path()) {
-                Ok(found) if found.is_empty() => self.remove_if_stale(&group.path(), cutoff_ms),
-                Ok(found) => jobs.extend(found),
-                Err(error) => scanned = scanned.and(Err(error)),
-            }
-        }
+        let mut groups = layout::list_groups(self.root())?;
+        groups.append(&mut self.groups());
 
         // In ascending order, so that an eviction during the first scan already finds old output.
-        for job in jobs {
-            match self.synchronize(job) {
-                Ok(listing) if listing.segments.is_empty() => self.remove_if_stale(&self.directory(job), cutoff_ms),
-                Ok(_) => {}
-                Err(error) => scanned = scanned.and(Err(error)),
+        let mut scanned = Ok(());
+        for group in groups {
+            if self.list_jobs(group).is_ok_and(|jobs| jobs.is_empty()) {
+                self.remove_if_stale(&group.path_in(self.root()), cutoff_ms);
             }
+            let loaded = self.load_group(group, |job| {
+                if self.synchronize(job)?.segments.is_empty() {
+                    self.remove_if_stale(&self.directory(job), cutoff_ms);
+                }
+                Ok(())
+            });
+            scanned = scanned.and(loaded);
         }
         scanned
     }
 
-    /// The jobs that have output here.
-    pub fn jobs(&self) -> BTreeSet<JobId> {
-        self.index().jobs()
+    /// The groups of jobs that have output here.
+    pub fn groups(&self) -> BTreeSet<JobGroup> {
+        self.index().groups()
+    }
+
+    /// Lists the jobs of a group that have a directory here.
+    pub fn list_jobs(&self, group: JobGroup) -> io::Result<BTreeSet<JobId>> {
+        layout::list_jobs(self.root(), group)
     }
 
     /// The jobs that received output since the last call.
@@ -53,9 +56,9 @@ impl OutputStore {
 
     /// Deletes the output of a job's closed attempts that `is_obsolete` selects.
     pub fn remove_attempts(&self, job: JobId, is_obsolete: impl Fn(LeaseId) -> bool) -> io::Result<()> {
-        let attempts = self.index().usage_of(job);
-        let obsolete = attempts.into_keys().filter(|lease| is_obsolete(*lease));
-        obsolete.map(|lease| self.remove_attempt(AttemptId { job, lease })).fold(Ok(()), io::Result::and)
+        let segments = layout::list(&self.directory(job), |name| is_obsolete(name.lease))?.segments;
+        let obsolete: BTreeSet<LeaseId> = segments.iter().map(|segment| segment.name.lease).collect();
+        obsolete.into_iter().map(|lease| self.remove_attempt(AttemptId { job, lease })).fold(Ok(()), io::Result::and)
     }
 
     /// Requests a sweep, because jobs may have been deleted without a call to [`Self::schedule_job_cleanup`].
@@ -65,6 +68,18 @@ impl OutputStore {
 
     pub fn take_sweep_request(&self) -> bool {
         self.is_sweep_requested.swap(false, Ordering::Relaxed)
+    }
+
+    /// Loads all attempts of a group by calling `update` for each job. Continues after an error, and returns the first
+    /// one. Unreadable files stay out of the index until a scan can read them.
+    pub(super) fn load_group(&self, group: JobGroup, update: impl Fn(JobId) -> io::Result<()>) -> io::Result<()> {
+        self.index().begin_load(group);
+        let loaded = self.list_jobs(group).and_then(|mut jobs| {
+            jobs.extend(self.index().jobs_in(group));
+            jobs.into_iter().map(update).fold(Ok(()), io::Result::and)
+        });
+        self.index().end_load(group);
+        loaded
     }
 
     /// Lists a job's files, and corrects the index. Takes the write lock only if something has changed.

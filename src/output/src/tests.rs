@@ -77,7 +77,7 @@ fn holding(outputs: &OutputStore) -> AttemptInventory {
 }
 
 fn stored_jobs(outputs: &OutputStore) -> Vec<u64> {
-    outputs.jobs().into_iter().map(|job| job.0).collect()
+    outputs.attempts().into_iter().map(|(attempt, _)| attempt.job.0).collect()
 }
 
 #[test]

@@ -33,3 +33,29 @@ pub fn log_bytes() -> usize {
 pub fn spec_bytes() -> usize {
     *TOTAL_BYTES / 16
 }
+
+/// The index of the output files, and their cached checksums.
+pub fn output_index_bytes() -> usize {
+    *TOTAL_BYTES / 32
+}
+
+/// The names of the newest jobs.
+pub fn job_name_bytes() -> usize {
+    *TOTAL_BYTES / 32
+}
+
+/// How many of the newest events a stream can resume from. Each takes about 90 bytes.
+pub fn event_count() -> usize {
+    (*TOTAL_BYTES / 2048).min(65_536)
+}
+
+/// The latest output of the commands on remote workers. This comes on top of the bound, and is rarely reached.
+pub fn live_output_bytes() -> usize {
+    *TOTAL_BYTES / 4
+}
+
+/// How many queues, and how many job names, an interval of the activity record keeps. The record comes on top of the
+/// bound, and takes two fifths as much if all of them are busy for a week.
+pub fn activity_series_count() -> usize {
+    (*TOTAL_BYTES >> 20) * 200 / 256
+}

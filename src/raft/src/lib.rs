@@ -69,7 +69,7 @@
 //! leader's identity.
 
 mod backup;
-mod cache_size;
+pub mod cache_size;
 mod fatal;
 mod hints;
 mod leadership;

@@ -124,7 +124,7 @@ impl NodeCore {
                 // A retry that is cut off keeps the previous result, unless it has made progress.
                 Err(_) => {
                     outputs.recheck_unreplicated(&self.copy_targets(Some(leaving)));
-                    return (rejected > 0 && outputs.due_bytes() == rejected).then_some(rejected);
+                    return (rejected > 0 && outputs.due_bytes() >= rejected).then_some(rejected);
                 }
             }
             sleep(COPY_RETRY_DELAY).await;

@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, fmt::Display, time::Duration};
 
 use futures::future::join_all;
 use raftq_output::{
-    AttemptId, AttemptInventory, ChunkOrigin, CorruptSegment, DueAttempt, Inventory, IoClass, OutputChunk, UploadChunk,
+    AttemptId, AttemptInventory, ChunkOrigin, CorruptSegment, DueAttempt, Inventory, IoClass, OutputChunk, OutputStore,
+    UploadChunk,
 };
 use tokio::time::{Instant, sleep};
 
@@ -71,9 +72,18 @@ impl NodeCore {
     pub(crate) async fn replicate_batch(&self, leaving: Option<u64>) -> BatchOutcome {
         let outputs = &self.options.outputs;
         let members = self.copy_targets(leaving);
-        let batch = if members.is_empty() { Vec::new() } else { outputs.due_attempts(BATCH_ATTEMPTS_MAX) };
-        if batch.is_empty() {
+        if members.is_empty() {
             return BatchOutcome::default();
+        }
+
+        if outputs.has_unloaded_due_attempts()
+            && let Err(error) = outputs.run_blocking(IoClass::Background, OutputStore::load_due_attempts).await
+        {
+            tracing::warn!(%error, "cannot list all output; unreadable files are not copied");
+        }
+        let batch = outputs.due_attempts(BATCH_ATTEMPTS_MAX);
+        if batch.is_empty() {
+            return BatchOutcome { has_more: outputs.has_unloaded_due_attempts(), rejected_bytes: 0 };
         }
 
         let mut runs: Vec<AttemptId> = batch.iter().map(|due| due.attempt).collect();
@@ -123,6 +133,7 @@ impl NodeCore {
             }
             outcome.has_more |= !outputs.record_holder(&due, holder);
         }
+        outcome.has_more |= outputs.has_unloaded_due_attempts();
         outcome
     }
 

@@ -68,6 +68,28 @@ async fn removal_after_second_copy_was_deleted_copies_it_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_with_more_output_than_the_index_holds_copies_all_of_it() {
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    cluster.running().for_each(|node| node.outputs().local_store().limit_memory(4096));
+    let leader = cluster.leader().await;
+    let departing = cluster.follower().await;
+    let runs: Vec<AttemptId> = (1..=40).map(|number| run(number * 300)).collect();
+    for run in &runs {
+        written(&departing, *run, b"text");
+    }
+    assert!(departing.outputs().local_store().has_unloaded_due_attempts());
+
+    assert_eq!(leader.remove_member(departing.id(), test_deadline()).await, Ok(None));
+
+    for run in runs {
+        assert!(cluster.running().any(|node| node.id() != departing.id() && own(node, run) == b"text"), "{run:?}");
+    }
+
+    drop((leader, departing));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_copy_is_skipped_and_repaired() {
     let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let node = cluster.leader().await;

@@ -3,8 +3,8 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use raftq_core::rows::{RowReader, TypedRows, keys};
-use raftq_output::{AttemptId, IoClass, OutputStore};
-use raftq_raft::Node;
+use raftq_output::{AttemptId, IoClass, JobGroup, OutputStore};
+use raftq_raft::{Node, cache_size};
 use raftq_types::{
     ids::{JobId, LeaseId},
     limits::ATTEMPTS_KEPT,
@@ -66,6 +66,7 @@ pub async fn quarantine(node: &Node) {
 
 /// Deletes output that is obsolete or exceeds a limit. Never returns.
 pub async fn clean_up(node: Node) {
+    store(&node).limit_memory(cache_size::output_index_bytes());
     // Separate loops, so that a long sweep does not delay eviction.
     tokio::join!(evict(&node), sweep(&node));
 }
@@ -139,7 +140,9 @@ async fn sweep(node: &Node) {
             let now_ms = node.clock().real_wall_ms();
             warnings.report(outputs.run_blocking(IoClass::Background, move |files| files.scan(now_ms)).await);
             drop(outputs.take_changed_jobs());
-            warnings.report(remove_obsolete(node, outputs.jobs()).await);
+            for group in outputs.groups() {
+                warnings.report(remove_obsolete_in(node, group).await);
+            }
             outputs.recheck_all();
             swept_at = Some(Instant::now());
         }
@@ -150,7 +153,12 @@ async fn sweep(node: &Node) {
     }
 }
 
-/// Marks deleted `jobs` for removal by [`evict`], and deletes attempts that their job no longer records.
+async fn remove_obsolete_in(node: &Node, group: JobGroup) -> io::Result<()> {
+    let jobs = store(node).run_blocking(IoClass::Background, move |files| files.list_jobs(group)).await?;
+    remove_obsolete(node, jobs).await
+}
+
+/// Deletes the output of deleted `jobs`, and attempts that their job no longer records.
 async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     if jobs.is_empty() {
         return Ok(());
@@ -165,9 +173,13 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
         // This node may not have applied the newest jobs yet.
         for job in jobs.into_iter().filter(|job| *job <= counters.last_job) {
             if rows.read(keys::Spec(job)).is_none() {
-                files.schedule_job_cleanup(job);
-            } else {
-                let recorded = recorded_leases(&*rows, job);
+                removed = removed.and(files.remove_job(job));
+                continue;
+            }
+
+            let recorded = recorded_leases(&*rows, job);
+            // Saves listing the files of almost every job.
+            if recorded.len() >= ATTEMPTS_KEPT as usize {
                 removed = removed.and(files.remove_attempts(job, |lease| is_superseded(lease, &recorded)));
             }
         }
