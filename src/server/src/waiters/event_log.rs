@@ -1,7 +1,7 @@
 //! Recent events, for event streams and for rates.
 //!
 //! Every node derives the same events from the same log entries, so a position `index.n` means the same on all nodes,
-//! and a broken stream can resume on another node without gaps or duplicates. Only the last [`EVENTS_MAX`] events are
+//! and a broken stream can resume on another node without gaps or duplicates. Only the latest events are
 //! retained. A request for older events fails instead of returning a partial result.
 
 use std::{
@@ -11,7 +11,7 @@ use std::{
 };
 
 use raftq_common::{clock::Clock, sync::Mutex};
-use raftq_raft::AppliedBatch;
+use raftq_raft::{AppliedBatch, cache_size};
 use raftq_types::{
     applied::{Effect, ScheduleEvent},
     ids::{JobId, WallMs},
@@ -20,8 +20,6 @@ use raftq_types::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// Holds a few seconds of events at peak rates and hours at typical rates, in about 5 MB.
-const EVENTS_MAX: usize = 65_536;
 /// Rates are means over this many seconds.
 const RATE_SECONDS: usize = 60;
 
@@ -252,12 +250,13 @@ impl EventRing {
         }
         self.failures += u64::from(is_new_failure(&event.about));
 
-        self.events.push_back(event);
-        if self.events.len() > EVENTS_MAX
+        // Evicting first keeps a full ring from doubling its allocation.
+        if self.events.len() >= cache_size::event_count()
             && let Some(oldest) = self.events.pop_front()
         {
             self.floor = oldest.at;
         }
+        self.events.push_back(event);
     }
 }
 
@@ -442,11 +441,12 @@ mod tests {
     fn oldest_events_are_evicted() {
         let events = EventLog::default();
         events.set_floor(0);
-        for index in 1..=(EVENTS_MAX as u64 + 10) {
+        for index in 1..=(cache_size::event_count() as u64 + 10) {
             events.add(&batch(index, index..index + 1));
         }
         assert_eq!(jobs(&events, (9, 0)), Err(PositionTooOld { oldest: (10, 0) }));
         assert_eq!(jobs(&events, (10, 0)).map(|jobs| jobs[0]), Ok(11));
         assert!(events.rates().posted > 0.0);
+        assert!(events.ring.lock().events.capacity() < 2 * cache_size::event_count());
     }
 }

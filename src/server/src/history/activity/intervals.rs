@@ -9,15 +9,13 @@ use std::{
     sync::Arc,
 };
 
+use raftq_raft::cache_size::activity_series_count;
 use serde::{Deserialize, Serialize};
 
 use super::histogram::Histogram;
 
-/// How many queues an interval keeps, and how many names in all of those queues together.
-const QUEUES_MAX: usize = 200;
-const NAMES_MAX: usize = 200;
-/// The current minute is reduced to the limits once it has this many series.
-const CURRENT_SERIES_MAX: usize = 4 * (QUEUES_MAX + NAMES_MAX);
+/// The current minute is reduced to the limits once it has this many times their series.
+const CURRENT_SERIES_FACTOR: usize = 4;
 const MINUTE_MS: u64 = 60_000;
 /// How far the leader's clock can plausibly be ahead of this node's clock.
 const CLOCK_SKEW_MAX_MS: u64 = 5 * MINUTE_MS;
@@ -142,7 +140,7 @@ impl Intervals {
 
     pub fn record(&mut self, key: &SeriesKey, sample: Sample) {
         self.current.series.entry(key.clone()).or_default().record(sample);
-        if self.current.series.len() > CURRENT_SERIES_MAX {
+        if self.current.series.len() > CURRENT_SERIES_FACTOR * 2 * activity_series_count() {
             let earlier = self.last_hours();
             self.current.limit_size(&earlier);
         }
@@ -204,7 +202,9 @@ impl Interval {
     /// Moves the smallest queues and names beyond the limits into the remainders. Samples in `earlier` also count, so
     /// that a name that is used regularly outranks any number of one-off names.
     fn limit_size(&mut self, earlier: &[Arc<Interval>]) {
-        if self.series.len() <= QUEUES_MAX.min(NAMES_MAX) {
+        // The limit for the queues, and also for the names in all of them together.
+        let limit = activity_series_count();
+        if self.series.len() <= limit {
             return;
         }
 
@@ -217,7 +217,7 @@ impl Interval {
 
         let mut queues: Vec<_> = queues.into_values().collect();
         queues.sort_by_cached_key(|series| Reverse(series.iter().map(|(weight, _)| weight).sum::<u64>()));
-        for (_, key) in queues.split_off(QUEUES_MAX.min(queues.len())).into_iter().flatten() {
+        for (_, key) in queues.split_off(limit.min(queues.len())).into_iter().flatten() {
             self.move_series(&key, SeriesKey::default());
         }
 
@@ -229,7 +229,7 @@ impl Interval {
             names.extend(series.into_iter().enumerate().map(|(rank, (weight, key))| (rank, Reverse(weight), key)));
         }
         names.sort_unstable();
-        for (_, _, key) in names.into_iter().skip(NAMES_MAX) {
+        for (_, _, key) in names.into_iter().skip(limit) {
             self.move_series(&key, SeriesKey { queue: key.queue.clone(), name: None });
         }
     }
@@ -281,7 +281,7 @@ mod tests {
         for range in ActivityRange::ALL {
             assert_eq!(regular.each_ref().map(|wanted| successes(&intervals, range, |key| key == wanted)), [6, 3]);
             assert_eq!(successes(&intervals, range, |_| true), 6_009);
-            assert!(intervals.in_range(range).all(|interval| interval.series.len() <= NAMES_MAX + 2));
+            assert!(intervals.in_range(range).all(|interval| interval.series.len() <= activity_series_count() + 2));
         }
     }
 

@@ -1,17 +1,17 @@
 //! Remembers the names of recently submitted jobs, so that counting an attempt needs no row.
 //!
-//! Job IDs are consecutive, so they index pages of two-byte slots. Each page stores its distinct names once.
+//! Job IDs are consecutive, so they index pages of two-byte slots. Each page stores its distinct names once. A MiB
+//! holds the names of about 500,000 jobs, or of about 12,000 jobs whose names are all different.
 
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,
 };
 
+use raftq_raft::cache_size;
 use raftq_types::ids::JobId;
 
 const PAGE_JOBS: u64 = 4096;
-/// This holds the names of about four million jobs, or of about 100,000 jobs whose names are all different.
-const BYTES_MAX: usize = 8 << 20;
 /// The memory that a name takes in addition to its text.
 const NAME_OVERHEAD_BYTES: usize = 48;
 
@@ -71,7 +71,7 @@ impl JobNames {
         self.bytes += page.bytes - bytes_before;
         self.positions.entry(Arc::clone(name)).or_insert(position);
 
-        while self.bytes > BYTES_MAX
+        while self.bytes > cache_size::job_name_bytes()
             && let Some(oldest) = self.pages.keys().next().copied()
         {
             self.forget_through(oldest);
@@ -127,7 +127,7 @@ mod tests {
     fn set_beyond_the_memory_limit_forgets_the_oldest_jobs() {
         let mut names = JobNames::starting_at(JobId(1));
         (1..=50_000).for_each(|job| names.set(JobId(job), &format!("{job:200}").into()));
-        assert!(names.bytes <= BYTES_MAX);
+        assert!(names.bytes <= cache_size::job_name_bytes());
         assert!(!names.covers(JobId(1)));
         assert_eq!(name_of(&names, 50_000).map(str::trim), Some("50000"));
     }

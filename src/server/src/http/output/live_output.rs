@@ -4,19 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_common::sync::Mutex;
+use raftq_raft::cache_size;
 use raftq_types::ids::{JobId, LeaseId};
 
 use super::local_pool::{LiveOutput, LiveText};
 
 /// Several times the size of the stream tail that a report retains.
 const STREAM_BYTES_MAX: usize = 32 << 10;
-/// Above this number of leases, the output of the oldest lease is evicted. This bounds memory use to 64 MiB.
+/// Above this number of leases or the cache's share of memory, the output of the oldest lease is evicted.
 const LEASES_MAX: usize = 1_024;
 /// How many finished leases are retained, so that clients following a command can still read the final output.
 const FINISHED_MAX: usize = 128;
 
-#[derive(Default)]
 pub struct LiveOutputCache {
+    bytes_max: usize,
     // Held briefly, and never across an await.
     cache: Mutex<CacheState>,
 }
@@ -27,6 +28,13 @@ struct CacheState {
     /// The same leases. Every job that finishes is looked up here.
     by_job: BTreeSet<(JobId, LeaseId)>,
     ended: BTreeSet<LeaseId>,
+    bytes: usize,
+}
+
+impl Default for LiveOutputCache {
+    fn default() -> Self {
+        Self { bytes_max: cache_size::live_output_bytes(), cache: Mutex::default() }
+    }
 }
 
 impl LiveOutputCache {
@@ -35,10 +43,12 @@ impl LiveOutputCache {
         let LiveOutput { stdout, stderr, ram_mb } = output;
         let output = LiveOutput { stdout: truncate_to_tail(stdout), stderr: truncate_to_tail(stderr), ram_mb };
         let mut cache = self.cache.lock();
+        cache.remove(lease);
+        cache.bytes += text_bytes(&output);
         cache.by_lease.insert(lease, (job, output));
         cache.by_job.insert((job, lease));
 
-        if cache.by_lease.len() > LEASES_MAX
+        while (cache.by_lease.len() > LEASES_MAX || cache.bytes > self.bytes_max)
             && let Some(&oldest) = cache.by_lease.keys().next()
         {
             cache.remove(oldest);
@@ -69,10 +79,15 @@ impl LiveOutputCache {
 
 impl CacheState {
     fn remove(&mut self, lease: LeaseId) {
-        if let Some((job, _)) = self.by_lease.remove(&lease) {
+        if let Some((job, output)) = self.by_lease.remove(&lease) {
+            self.bytes -= text_bytes(&output);
             self.by_job.remove(&(job, lease));
         }
     }
+}
+
+fn text_bytes(output: &LiveOutput) -> usize {
+    output.stdout.text.len() + output.stderr.text.len()
 }
 
 fn truncate_to_tail(stream: LiveText) -> LiveText {
@@ -109,6 +124,17 @@ mod tests {
         }
         assert_eq!(live_output.get(LeaseId(0)), None);
         assert_eq!(live_output.get(LeaseId(1)), Some(output("x")));
+    }
+
+    #[test]
+    fn put_beyond_the_memory_limit_evicts_the_oldest_lease() {
+        let live_output = LiveOutputCache { bytes_max: 8, ..LiveOutputCache::default() };
+
+        for lease in [1, 2, 2, 3] {
+            live_output.put(JobId(lease), LeaseId(lease), output("text"));
+        }
+
+        assert_eq!([1, 2, 3].map(|lease| live_output.get(LeaseId(lease)).is_some()), [false, true, true]);
     }
 
     #[test]
