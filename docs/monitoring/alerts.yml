@@ -150,7 +150,7 @@ groups:
         for: 1m
         labels: { severity: ticket }
         annotations:
-          summary: The clock of node {{ $labels.member }} is {{ $value | humanizeDuration }} off. From 10 s on it submits no scheduled jobs while it leads.
+          summary: The clock of node {{ $labels.member }} is {{ $value | humanizeDuration }} off. Schedules stop if no majority agrees to within 10 s.
           help: "operations/runbooks.md#a-clock-is-wrong"
 
       - alert: RaftqCertificateEnds

@@ -62,8 +62,8 @@ pub struct RaftStatus {
     pub members: Vec<MemberStatus>,
     /// How far each responding member's wall clock is ahead of the agreed time.
     pub clocks_ahead_ms: BTreeMap<u64, i64>,
-    /// Whether this node's wall clock is or may be wrong. If so, a leader suspends actions triggered by wall time.
-    pub is_wall_clock_off: bool,
+    /// Whether a majority of the voters agrees on the time. If not, a leader suspends actions triggered by wall time.
+    pub is_time_agreed: bool,
     /// The voter change in progress, if any.
     pub voter_change: Option<JointConfig>,
     /// The last applied index, and the state hash at that index.

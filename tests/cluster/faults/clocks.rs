@@ -62,7 +62,7 @@ fn schedule_after_clock_correction_repeats_no_run() {
 }
 
 #[test]
-fn timed_job_with_leader_clock_ahead_stays_delayed() {
+fn timed_job_with_leader_clock_ahead_starts_by_agreed_time() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
 
@@ -87,19 +87,16 @@ fn timed_job_with_leader_clock_ahead_stays_delayed() {
     session.wait_status(barrier, "queued");
     assert_eq!(session.status(later), "delayed");
 
-    let logged = |line: &str, part: &str| {
-        let words: Vec<&str> = line.split(' ').collect();
-        eventually(line, SOON, || Process::output(&cluster, &words).1.contains(part).then_some(()));
-    };
-    let problem = format!("the wall clock of node {} is 36", skewed.id);
-    logged("cluster status", &problem);
-    session.put("/v1/schedules/tick", &json!({"every_ms": 1_000, "spec": session.task(1)})).ok();
-    logged("schedule show tick", "wall clock");
+    let problem = format!("the wall clock of node {} is 3", skewed.id);
+    eventually("the status names the clock", SOON, || {
+        Process::output(&cluster, &["cluster", "status"]).1.contains(&problem).then_some(())
+    });
+    let health = session.get("/v1/health").ok();
+    let clocks = health["problems"].as_array().unwrap().iter().find(|problem| problem["code"] == "clocks");
+    assert_eq!(clocks.map(|problem| &problem["level"]), Some(&json!("warning")), "{health}");
 
-    // A leader with a correct clock starts the jobs that are due.
-    let due = at(in_half_an_hour - 31 * 60_000);
-    skewed.kill();
-    eventually("what is due runs", SOON, || (session.status(due) != "delayed").then_some(()));
+    let due = at(u64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap() + 500);
+    session.wait_status(due, "queued");
     assert_eq!(session.status(later), "delayed");
 }
 

@@ -54,7 +54,7 @@ fn schedule_submits_each_run_once_across_failovers() {
 }
 
 #[test]
-fn schedule_with_wrong_leader_clock_is_suspended() {
+fn schedule_with_wrong_leader_clock_follows_agreed_time() {
     let cluster = Cluster::start();
     let session = Session::new(&cluster, "q");
     let skewed = cluster.followers()[0];
@@ -71,12 +71,10 @@ fn schedule_with_wrong_leader_clock_is_suspended() {
         (cluster.leader().id == skewed.id).then_some(())
     });
     let submitted_before = submitted();
-    // Delays use the cluster's clock, so this one ends under the same leader after two more runs were due.
-    let barrier = session.submit(&session.task_with(1, json!({"queue": "barrier", "delay_ms": 2 * EVERY_MS})));
-    session.wait_status(barrier, "queued");
-    assert_eq!(submitted(), submitted_before);
+    eventually("it takes slots", SOON, || (submitted() > submitted_before + 1).then_some(()));
     skewed.kill();
-    eventually("slots are taken again", SOON, || (submitted() > submitted_before).then_some(()));
+    let submitted_before = submitted();
+    eventually("its successor takes slots", SOON, || (submitted() > submitted_before).then_some(()));
     assert!(scheduled_times(&session, "tick").is_sorted(), "none of them is a year ahead");
     let next = session.get("/v1/schedules/tick").ok()["next_at"].as_u64().unwrap();
     let last = session.get("/v1/schedules/tick").ok()["last"]["slot_at"].as_u64().unwrap();

@@ -70,7 +70,7 @@ pub struct ClusterStatus {
     #[cfg_attr(test, schemars(with = "serde_json::Value", extend("enum" = ["plenty", "low", "full", null])))]
     pub space: Option<String>,
     pub members: Vec<MemberView>,
-    /// The wall clocks that are off by more than 10 s. Schedules wait while the leader's clock is off.
+    /// The wall clocks that are off by more than 10 s. Schedules wait while no majority agrees on the time.
     pub clock_problem: Option<String>,
     /// A voter change that is in progress.
     pub change: Option<VoterChangeView>,

@@ -17,7 +17,7 @@ pub mod boottime;
 
 use std::sync::{
     Arc,
-    atomic::{AtomicI64, AtomicU64, Ordering},
+    atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
 };
 
 /// The skew above which a clock is considered wrong. Clocks synchronized by NTP differ by only milliseconds.
@@ -31,6 +31,8 @@ pub struct Clock {
     source: Arc<ClockSource>,
     /// The agreed wall time minus the monotonic time.
     agreed_ms: Arc<AtomicI64>,
+    /// Whether `agreed_ms` comes from a majority, and is not only an estimate.
+    is_agreed: Arc<AtomicBool>,
     skipped_ms: Arc<AtomicU64>,
 }
 
@@ -68,6 +70,7 @@ impl Clock {
         Self {
             source: Arc::new(source),
             agreed_ms: Arc::new(AtomicI64::new(UNKNOWN_OFFSET)),
+            is_agreed: Arc::default(),
             skipped_ms: Arc::default(),
         }
     }
@@ -96,7 +99,18 @@ impl Clock {
 
     /// Sets the agreed wall time, expressed as an offset from the monotonic time.
     pub fn set_agreed_offset(&self, ahead_ms: i64) {
+        self.set_estimated_offset(ahead_ms);
+        self.is_agreed.store(true, Ordering::Release);
+    }
+
+    /// Like [`Self::set_agreed_offset`], for the most plausible time before any majority has agreed.
+    pub fn set_estimated_offset(&self, ahead_ms: i64) {
         self.agreed_ms.store(ahead_ms, Ordering::Relaxed);
+    }
+
+    /// Returns [`Self::real_wall_ms`] once a majority has agreed on the time.
+    pub fn agreed_wall_ms(&self) -> Option<u64> {
+        self.is_agreed.load(Ordering::Acquire).then(|| self.real_wall_ms())
     }
 
     /// Moves [`Self::wall_ms`] and [`Self::elapsed_ms`] forward.

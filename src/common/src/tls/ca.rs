@@ -189,9 +189,11 @@ fn new_key() -> Result<KeyPair, TlsError> {
 
 fn params(subject: &str, names: Vec<String>, life: Duration, now: u64) -> Result<CertificateParams, TlsError> {
     let mut params = CertificateParams::new(names).map_err(generation_error)?;
-    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now);
-    params.not_before = now - CLOCK_SKEW_ALLOWANCE;
-    params.not_after = now + life;
+    let epoch = rcgen::date_time_ymd(1970, 1, 1);
+    let now = Duration::from_secs(now);
+    // A machine without a clock battery starts at the epoch, and verifiers reject an earlier date.
+    params.not_before = epoch + now.saturating_sub(CLOCK_SKEW_ALLOWANCE);
+    params.not_after = epoch + now + life;
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, subject);
     Ok(params)

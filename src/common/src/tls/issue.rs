@@ -1,6 +1,6 @@
 //! Creates and rotates a [`Keyring`], and issues a node's certificates from it.
 
-use std::{path::Path, time::Duration};
+use std::{ops::RangeInclusive, path::Path, time::Duration};
 
 use super::{
     ca::{ClusterCas, parse_der_chain},
@@ -76,10 +76,17 @@ impl Keyring {
         Ok(())
     }
 
-    /// Writes new certificates for node `id`, and the CA bundles, under the names that `raftq certs node` uses.
-    pub fn issue(&self, directory: &Path, id: u64, hosts: &[String], now: u64) -> Result<(), TlsError> {
-        let authorities = self.signer.parse()?.with_lifetime(Duration::from_secs(self.lifetime_s));
-        let mut node = authorities.sign_node(id, hosts, now)?;
+    /// Writes new certificates for node `id`, and the CA bundles, under the names that `raftq certs node` uses. `now`
+    /// is the range of possible times, and the certificates last for their lifetime after each of them.
+    pub fn issue(
+        &self,
+        directory: &Path,
+        id: u64,
+        hosts: &[String],
+        now: &RangeInclusive<u64>,
+    ) -> Result<(), TlsError> {
+        let lifetime = Duration::from_secs(now.end() - now.start() + self.lifetime_s);
+        let mut node = self.signer.parse()?.with_lifetime(lifetime).sign_node(id, hosts, *now.start())?;
         // A joining machine knows only the fingerprint of the CA, and finds the certificate in the handshake.
         node.api.certificate.push_str(&self.signer.api.certificate);
         for (port, pair, bundle) in [("peer", &node.peer, self.peer_bundle()), ("api", &node.api, self.api_bundle())] {
@@ -105,7 +112,7 @@ mod tests {
 
     fn credentials(keyring: &Keyring, port: &str) -> Credentials {
         let directory = tempfile::tempdir().unwrap();
-        keyring.issue(directory.path(), 1, &[], now()).unwrap();
+        keyring.issue(directory.path(), 1, &[], &(now()..=now())).unwrap();
         Credentials::load(&PortFiles::in_directory(directory.path(), port), now()).unwrap()
     }
 

@@ -18,6 +18,7 @@
 //! The [`PortTlsMode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it
 //! uses TLS, so a cluster can migrate from `off` to `require` one node at a time.
 
+mod agreed_time;
 #[cfg(feature = "unix")]
 mod ca;
 #[cfg(feature = "unix")]
@@ -48,6 +49,7 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+pub use agreed_time::AgreedTime;
 #[cfg(feature = "unix")]
 pub use ca::{ClusterCas, NodeCertificates};
 pub use certificate::CertificateInfo;

@@ -6,6 +6,7 @@ use std::sync::{
 };
 
 use super::{
+    agreed_time::AgreedTime,
     error::TlsError,
     external::{self, ExternalCertificate},
     files::{Credentials, PortFiles},
@@ -60,6 +61,7 @@ pub struct TlsPorts {
     pub external_failed: Arc<AtomicBool>,
     /// Empty unless the node issues its own certificates.
     pub keyring: Arc<KeyringSlot>,
+    pub agreed_time: AgreedTime,
 }
 
 /// A certificate in use. Times are in seconds.
@@ -98,8 +100,8 @@ impl TlsPorts {
             Err(error) => (self.api.config().external.clone().filter(|old| old.certificate.ends > now), Some(error)),
         };
 
-        let api = api_port_config(&settings.api, external, settings.host.as_deref(), now)?;
-        let peer = peer_port_config(&settings.peer, settings.names.as_ref(), id, now)?;
+        let api = api_port_config(&settings.api, external, settings.host.as_deref(), &self.agreed_time, now)?;
+        let peer = peer_port_config(&settings.peer, settings.names.as_ref(), id, &self.agreed_time, now)?;
         self.api.set_config(api);
         self.peer.set_config(peer);
         Ok(external_error)
@@ -160,6 +162,7 @@ pub fn api_port_config(
     settings: &PortSettings,
     external: Option<ExternalCertificate>,
     host: Option<&str>,
+    time: &AgreedTime,
     now: u64,
 ) -> Result<PortConfig, TlsError> {
     if settings.mode == PortTlsMode::Off {
@@ -167,7 +170,8 @@ pub fn api_port_config(
     }
     let credentials = Credentials::load(&settings.files, now)?;
     let server = handshake::server_config(&credentials, external.as_ref())?;
-    let client = handshake::client_config(Arc::clone(&credentials.roots))?;
+    let mut client = handshake::client_config(Arc::clone(&credentials.roots))?;
+    Arc::make_mut(&mut client).dangerous().set_certificate_verifier(time.server_verifier(&credentials.roots)?);
 
     let refused_at = host.filter(|host| !credentials.is_valid_for_host(host, now)).map(str::to_owned);
     if let Some(host) = &refused_at {
@@ -194,6 +198,7 @@ pub fn peer_port_config(
     settings: &PortSettings,
     names: Option<&PeerNamePattern>,
     id: u64,
+    time: &AgreedTime,
     now: u64,
 ) -> Result<PortConfig, TlsError> {
     if settings.mode == PortTlsMode::Off {
@@ -213,8 +218,8 @@ pub fn peer_port_config(
     }
 
     peer::check_client_use(&credentials, now).map_err(|why| TlsError::Unusable { path: path(), why })?;
-    let server = peer::server_config(&credentials)?;
-    let client = peer::client_config(&credentials, &names)?;
+    let server = peer::server_config(&credentials, time)?;
+    let client = peer::client_config(&credentials, &names, time)?;
 
     Ok(PortConfig {
         mode: settings.mode,

@@ -8,7 +8,7 @@ use std::{io, sync::Arc, time::Duration};
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, ServerConfig, SignatureScheme,
     client::{
-        Resumption, WebPkiServerVerifier,
+        Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
     pki_types::{CertificateDer, ServerName, UnixTime},
@@ -18,8 +18,14 @@ use rustls::{
 };
 
 use super::{
-    certificate::CertificateInfo, error::TlsError, files::Credentials, handshake::config_error,
-    peer_names::PeerNamePattern, provider::provider, stream::MaybeTlsStream,
+    agreed_time::{AgreedTime, delegate_signature_checks},
+    certificate::CertificateInfo,
+    error::TlsError,
+    files::Credentials,
+    handshake::config_error,
+    peer_names::PeerNamePattern,
+    provider::provider,
+    stream::MaybeTlsStream,
 };
 
 /// Checks that the certificate is valid for client authentication. A node acts as both server and client, but loading
@@ -38,8 +44,8 @@ fn client_verifier(credentials: &Credentials) -> Result<Arc<dyn ClientCertVerifi
     verifier.map_err(|error| TlsError::Rejected(error.to_string()))
 }
 
-pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
-    let verifier = client_verifier(credentials)?;
+pub fn server_config(credentials: &Credentials, time: &AgreedTime) -> Result<Arc<ServerConfig>, TlsError> {
+    let verifier = time.client_verifier(client_verifier(credentials)?);
     let builder =
         ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(config_error)?;
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&credentials.certified)));
@@ -51,9 +57,12 @@ pub fn server_config(credentials: &Credentials) -> Result<Arc<ServerConfig>, Tls
     Ok(Arc::new(config))
 }
 
-pub fn client_config(credentials: &Credentials, names: &PeerNamePattern) -> Result<Arc<ClientConfig>, TlsError> {
-    let chain = WebPkiServerVerifier::builder_with_provider(Arc::clone(&credentials.roots), provider()).build();
-    let chain = chain.map_err(|error| TlsError::Rejected(error.to_string()))?;
+pub fn client_config(
+    credentials: &Credentials,
+    names: &PeerNamePattern,
+    time: &AgreedTime,
+) -> Result<Arc<ClientConfig>, TlsError> {
+    let chain = time.server_verifier(&credentials.roots)?;
     let builder =
         ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(config_error)?;
     let verifier = Arc::new(ClusterNodeVerifier { chain, names: names.clone() });
@@ -79,7 +88,7 @@ pub fn peer_node_id(stream: &MaybeTlsStream, names: &PeerNamePattern) -> io::Res
 /// Accepts the certificate of any node of this cluster.
 #[derive(Debug)]
 struct ClusterNodeVerifier {
-    chain: Arc<WebPkiServerVerifier>,
+    chain: Arc<dyn ServerCertVerifier>,
     names: PeerNamePattern,
 }
 
@@ -99,25 +108,5 @@ impl ServerCertVerifier for ClusterNodeVerifier {
         self.chain.verify_server_cert(shown, between, &name.ok_or_else(unnamed)?, ocsp, now)
     }
 
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain.verify_tls12_signature(message, shown, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chain.verify_tls13_signature(message, shown, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chain.supported_verify_schemes()
-    }
+    delegate_signature_checks!(chain);
 }

@@ -140,7 +140,7 @@ mod tests {
         let pin = CaFingerprint::all_in(&genuine.api_bundle()).remove(0);
         let directory = tempfile::tempdir().unwrap();
         let files = PortFiles::in_directory(directory.path(), "api");
-        keyring().issue(directory.path(), 1, &[], now()).unwrap();
+        keyring().issue(directory.path(), 1, &[], &(now()..=now())).unwrap();
 
         // Anyone can append the public CA certificate to an unrelated chain.
         let chain = std::fs::read_to_string(&files.certificate).unwrap() + &genuine.api_bundle();

@@ -224,6 +224,26 @@ async fn foreign_ca_is_rejected_with_cause_on_both_sides() {
     assert!(accepted.contains("signed by a CA that it does not trust"), "{accepted}");
 }
 
+#[tokio::test]
+async fn connect_with_machine_clock_past_expiry_verifies_by_agreed_time() {
+    let agreed = now() - 400 * DAY_S;
+    let fixture = Certificates::new(&[1, 2], agreed);
+    let [first, second] =
+        [1, 2].map(|id| TlsPorts::open(&fixture.settings(id, PortTlsMode::Require), id, agreed).unwrap());
+    let clock = crate::clock::Clock::manual(agreed * 1_000);
+    first.agreed_time.set_clock(clock.clone());
+    second.agreed_time.set_clock(clock.clone());
+
+    let (dialed, _) = between(&first.peer, &second.peer).await;
+    let error = dialed.expect_err("no time is agreed yet").to_string();
+    assert!(error.contains("its certificate expired"), "{error}");
+
+    clock.set_agreed_offset(clock.local_offset_ms());
+    let (dialed, accepted) = between(&first.peer, &second.peer).await;
+    assert_eq!(dialed.unwrap().facts.node, Some(2));
+    assert_eq!(accepted.unwrap().facts.node, Some(1));
+}
+
 /// A client might hold a certificate from the API CA, even a certificate with a node's name.
 #[tokio::test]
 async fn api_certificate_is_rejected_on_peer_port() {
@@ -237,7 +257,7 @@ async fn api_certificate_is_rejected_on_peer_port() {
         let node = load(&client, "peer").unwrap();
         let names = PeerNamePattern::for_cluster("prod");
         let shown = Credentials { roots: node.roots, ..load(&client, "api").unwrap() };
-        let client = Some(peer::client_config(&shown, &names).unwrap());
+        let client = Some(peer::client_config(&shown, &names, &AgreedTime::default()).unwrap());
         let port = TlsPort::new(port::PortConfig {
             mode: PortTlsMode::Require,
             client,

@@ -7,9 +7,8 @@
 //! time. Each clock is stored as an offset from this node's monotonic clock, which never jumps.
 //!
 //! - After a comparison, [`Clock::wall_ms`] returns the agreed time, even if this node's own clock is wrong. Entry
-//!   timestamps and token expiration use that time.
-//! - A leader suspends actions triggered by wall time if its own clock is wrong or the agreed time is unknown
-//!   ([`ClockConsensus::is_skewed`]).
+//!   timestamps, schedules, token expiration and certificates use that time.
+//! - A leader suspends actions triggered by wall time while no majority agrees ([`ClockConsensus::has_majority`]).
 //! - Timestamps in the log are protected from going backward ([`ClockConsensus::next_timestamp`]). A job whose finish time is
 //!   far in the past would be deleted as soon as the clocks are corrected.
 
@@ -75,14 +74,22 @@ impl ClockConsensus {
         known * 2 > self.voters.len()
     }
 
-    /// Whether this node's own clock is wrong, or may be.
-    pub fn is_skewed(&self, clock: &Clock) -> bool {
-        self.majority.is_none_or(|majority| exceeds_skew_limit(majority, clock.local_offset_ms()))
+    /// Whether a majority of the voters agreed on the time in the latest comparison.
+    pub fn has_majority(&self) -> bool {
+        self.majority.is_some()
     }
 
-    /// The agreed time, as an offset from this node's monotonic clock.
-    pub fn agreed_offset(&self) -> i64 {
-        self.time
+    /// Whether the latest comparison found the clock of member `id` to be wrong.
+    pub fn is_skewed(&self, id: u64) -> bool {
+        self.members.get(&id).is_some_and(|clock| exceeds_skew_limit(*clock, self.time))
+    }
+
+    /// Makes `clock` follow the result of the comparison.
+    pub fn adjust(&self, clock: &Clock) {
+        match self.agreed {
+            Some(agreed) => clock.set_agreed_offset(agreed),
+            None => clock.set_estimated_offset(self.time),
+        }
     }
 
     /// How far each responding member's clock is ahead of the agreed time, in milliseconds.
@@ -135,43 +142,40 @@ mod tests {
         known.compare(readings, (1..=clocks.len() as u64).collect(), clocks[0].expect("the own one"), logged)
     }
 
-    fn is_off(known: &ClockConsensus, own: i64) -> bool {
-        known.is_skewed(&Clock::manual(u64::try_from(own + 10 * HOUR).expect("after 1970")))
-    }
-
     /// Clocks are relative to the correct time, which is 10 hours after the Unix epoch.
     #[track_caller]
-    fn check(clocks: &[Option<i64>], logged: i64, off: bool, time: i64) {
+    fn check(clocks: &[Option<i64>], logged: i64, has_majority: bool, time: i64) {
         let clocks: Vec<_> = clocks.iter().map(|clock| clock.map(|clock| clock + 10 * HOUR)).collect();
         let known = compared(&ClockConsensus::default(), &clocks, logged + 10 * HOUR);
-        assert_eq!(is_off(&known, clocks[0].expect("the own one") - 10 * HOUR), off);
+        assert_eq!(known.has_majority(), has_majority);
         assert_eq!(known.time, time + 10 * HOUR);
     }
 
     #[test]
-    fn clock_is_trusted_if_majority_agrees() {
-        check(&[Some(0)], -HOUR, false, 0);
-        check(&[Some(0), Some(9_000), Some(-9_000)], 0, false, 0);
-        check(&[Some(0), Some(5), Some(24 * HOUR)], 0, false, 5);
-        check(&[Some(HOUR), Some(5), None], 0, true, 5);
+    fn time_is_agreed_if_majority_of_all_voters_agrees() {
+        check(&[Some(0)], -HOUR, true, 0);
+        check(&[Some(0), Some(9_000), Some(-9_000)], 0, true, 0);
+        check(&[Some(0), Some(5), Some(24 * HOUR)], 0, true, 5);
+        check(&[Some(HOUR), Some(5), None], 0, false, 5);
         check(&[Some(HOUR), Some(0), Some(0)], 0, true, 0);
-        check(&[Some(0), Some(0), None, None, Some(-HOUR)], 0, true, 0);
-        check(&[Some(0), Some(0), None, None, Some(1)], 0, false, 0);
+        check(&[Some(0), Some(0), None, None, Some(-HOUR)], 0, false, 0);
+        check(&[Some(0), Some(0), None, None, Some(1)], 0, true, 0);
     }
 
     #[test]
     fn clock_without_majority_is_untrusted_and_log_breaks_tie() {
-        check(&[Some(HOUR), Some(0)], -5, true, 0);
-        check(&[Some(-HOUR), Some(0)], -5, true, 0);
-        check(&[Some(0), Some(HOUR)], -5, true, 0);
-        check(&[Some(-HOUR), None, None], 0, true, -HOUR);
+        check(&[Some(HOUR), Some(0)], -5, false, 0);
+        check(&[Some(-HOUR), Some(0)], -5, false, 0);
+        check(&[Some(0), Some(HOUR)], -5, false, 0);
+        check(&[Some(-HOUR), None, None], 0, false, -HOUR);
     }
 
     #[test]
     fn unreachable_member_counts_with_last_reading() {
         let all = compared(&ClockConsensus::default(), &[Some(HOUR), Some(0), Some(0)], 0);
         let left = all.compare([(1, HOUR), (2, 0)].into(), (1..=3).collect(), HOUR, 0);
-        assert!(left.is_skewed(&Clock::manual(HOUR.unsigned_abs())));
+        assert!(left.has_majority());
+        assert!(left.is_skewed(1));
         assert_eq!(left.time, 0);
         assert!(left.is_known());
         assert_eq!(left.member_skews_ms(), [(1, HOUR), (2, 0)].into());
@@ -192,14 +196,17 @@ mod tests {
     }
 
     #[test]
-    fn clock_jump_is_detected_immediately_and_start_is_unknown() {
+    fn adjust_without_any_majority_sets_only_an_estimate() {
         let clock = Clock::manual(HOUR.unsigned_abs());
-        assert!(ClockConsensus::default().is_skewed(&clock));
+        assert!(!ClockConsensus::default().has_majority());
         assert!(!ClockConsensus::default().is_known());
-        let known = compared(&ClockConsensus::default(), &[Some(HOUR)], 0);
-        clock.advance_ms(86_400_000);
-        assert!(!known.is_skewed(&clock));
-        assert!(known.is_skewed(&Clock::manual(HOUR.unsigned_abs() + 20_000)), "it has jumped");
+
+        let split = compared(&ClockConsensus::default(), &[Some(HOUR), Some(0), None], 0);
+        split.adjust(&clock);
+        assert_eq!((clock.wall_ms(), clock.agreed_wall_ms()), (0, None));
+
+        compared(&split, &[Some(HOUR), Some(0), Some(0)], 0).adjust(&clock);
+        assert_eq!(clock.agreed_wall_ms(), Some(0));
     }
 
     #[test]

@@ -21,7 +21,6 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
     fatal::FatalError,
-    leadership::wall_clock::ClockConsensus,
     maintenance::stall_check::StallCheck,
     node_core::NodeCore,
     proposal::admission::{DiskState, FreeSpace},
@@ -394,8 +393,7 @@ impl NodeCore {
         }
     }
 
-    /// Determines the time from the members' clocks. While the leader's clock is wrong, actions triggered by wall time
-    /// are suspended (docs/operations/runbooks.md, A clock is wrong).
+    /// Determines the time from the members' clocks (docs/operations/runbooks.md, A clock is wrong).
     fn compare_wall_clocks(&self, replies: &BTreeMap<u64, StatusReply>) {
         let clock = &self.options.clock;
         let ahead_ms =
@@ -405,17 +403,16 @@ impl NodeCore {
 
         let before = self.wall_clock.borrow().clone();
         let now = before.compare(readings, self.voters(), clock.local_offset_ms(), logged);
-        clock.set_agreed_offset(now.agreed_offset());
+        now.adjust(clock);
 
-        let is_wrong = |known: &ClockConsensus| known.is_known() && known.is_skewed(clock);
-        let was_skewed = is_wrong(&before);
-        let is_skewed_now = is_wrong(&now);
+        let was_skewed = before.is_skewed(self.options.id);
+        let is_skewed_now = now.is_skewed(self.options.id);
         self.wall_clock.send_replace(now);
         match (was_skewed, is_skewed_now) {
             (false, true) => tracing::error!(
                 members = ?replies.iter().map(|(id, reply)| (id, reply.wall_ms)).collect::<BTreeMap<_, _>>(),
-                "this node's wall clock differs from the other members' by more than 10 s; while this node is the \
-                 leader, schedules and start times are delayed (docs/operations/runbooks.md, `A clock is wrong`)"
+                "this node's wall clock differs from the other members' by more than 10 s; correct it \
+                 (docs/operations/runbooks.md, `A clock is wrong`)"
             ),
             (true, false) => tracing::info!("this node's wall clock agrees with most members' again"),
             (false, false) | (true, true) => {}

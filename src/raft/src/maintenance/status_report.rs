@@ -67,9 +67,9 @@ impl NodeCore {
 
         // Release the borrow before building the status. Borrowing a watch channel twice deadlocks if a writer arrives
         // in between.
-        let (clocks_ahead_ms, is_wall_clock_off) = {
+        let (clocks_ahead_ms, is_time_agreed) = {
             let wall_clock = self.wall_clock.borrow();
-            (wall_clock.member_skews_ms(), wall_clock.is_skewed(&self.options.clock))
+            (wall_clock.member_skews_ms(), wall_clock.has_majority())
         };
         let rows = *self.range_hash.borrow();
 
@@ -89,7 +89,7 @@ impl NodeCore {
             committed: metrics.cluster_committed.index().unwrap_or(0).max(summary.index),
             members: self.members(),
             clocks_ahead_ms,
-            is_wall_clock_off,
+            is_time_agreed,
             voter_change: self.voter_change(),
             hash: (summary.index, summary.hash),
             mark: summary.mark,

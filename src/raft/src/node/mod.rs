@@ -487,10 +487,10 @@ impl Node {
         self.core.proposals.get().is_some_and(|proposals| proposals.queue.is_overloaded_for(user))
     }
 
-    /// Whether actions triggered by wall time must wait. They wait if this node is not the leader, if its clock differs
-    /// from most voters' clocks by more than 10 s, or if no majority of the voters agrees on the time.
+    /// Whether actions triggered by wall time must wait. They wait if this node is not the leader, or if no majority of
+    /// the voters agrees on the time.
     pub fn is_wall_clock_untrusted(&self) -> bool {
-        self.core.own_leadership().is_none() || self.core.wall_clock.borrow().is_skewed(&self.core.options.clock)
+        self.core.own_leadership().is_none() || !self.core.wall_clock.borrow().has_majority()
     }
 
     /// See [`crate::Timers::pool_timeout_min_ms`].

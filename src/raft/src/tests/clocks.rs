@@ -26,16 +26,14 @@ async fn off_ms(leader: &Node) -> i64 {
     timestamp - timestamp.max(before).min(after)
 }
 
-/// Checks that the leader's clock is distrusted and its entries have the correct time, even with only a bare majority.
+/// Checks that the leader's entries have the correct time, even with only a bare majority, and that it suspends timed
+/// work only if no majority has the correct time.
 async fn check_wrong_leader(size: u64, wrong_ms: i64) {
     let (mut cluster, leader) = led_by_a_wrong_clock(size, wrong_ms).await;
     loop {
         let up = cluster.running().count();
         wait_until("the clocks are compared", async || leader.status().clocks_ahead_ms.len() == up).await;
-        assert!(
-            leader.is_wall_clock_untrusted(),
-            "{up} of {size} are up, and a clock that is {wrong_ms} ms off is trusted"
-        );
+        assert_eq!(leader.is_wall_clock_untrusted(), size == 2, "{up} of {size} are up");
         let off_ms = off_ms(&leader).await;
         assert!(off_ms.abs() < 5_000, "{up} of {size} are up, and entries are stamped {off_ms} ms off");
         if up as u64 == size / 2 + 1 {
@@ -48,7 +46,7 @@ async fn check_wrong_leader(size: u64, wrong_ms: i64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn fast_leader_clock_is_untrusted_with_members_down() {
+async fn fast_leader_clock_yields_agreed_time_with_members_down() {
     for size in [2, 3, 5] {
         check_wrong_leader(size, HOUR_MS).await;
     }

@@ -56,7 +56,7 @@ impl QueueHandle for Node {
         Some(Leadership { leader_term: self.leader_term()?, permit: self.command_permit()? })
     }
 
-    fn is_wall_clock_skewed(&self) -> bool {
+    fn is_wall_clock_untrusted(&self) -> bool {
         Node::is_wall_clock_untrusted(self)
     }
 

@@ -55,9 +55,8 @@ pub trait QueueHandle: Clone + Send + Sync + 'static {
     /// of earlier leaders.
     fn leadership(&self) -> Option<Leadership>;
 
-    /// True if this node's wall clock differs too much from the other members' clocks, or has not been compared with
-    /// them. Then nothing that depends on wall time may happen.
-    fn is_wall_clock_skewed(&self) -> bool;
+    /// True while no majority of the members agrees on the time. Then nothing that depends on wall time may happen.
+    fn is_wall_clock_untrusted(&self) -> bool;
 
     /// Runs a duty and stops the node if the duty panics. Otherwise, the failure would go unnoticed on the leader.
     fn supervise(

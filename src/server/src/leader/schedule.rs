@@ -4,8 +4,8 @@
 //! that it starts from, and the state machine never applies a step twice. The leader can therefore retry a step whose
 //! outcome is unknown.
 //!
-//! The leader pauses all schedules while its wall clock differs too much from the other members' clocks, or has not
-//! been compared with them (docs/reference/cron.md, Clock skew).
+//! Slots are due by the time that the members agree on. The leader pauses all schedules while no majority agrees
+//! (docs/reference/cron.md, Clock skew).
 
 use std::{iter::successors, ops::Bound, sync::Arc, time::Duration};
 
@@ -58,7 +58,7 @@ async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
 
     loop {
         polls.tick().await;
-        if queue.is_wall_clock_skewed() {
+        if queue.is_wall_clock_untrusted() {
             continue;
         }
         review.detect_clock_jump(clock);
@@ -92,12 +92,12 @@ pub fn find_overdue<Q: QueueHandle>(queue: &Q, clock: &Clock, name: &str) -> Opt
 }
 
 /// Gives the due slots their outcomes now, because a pause or a new timing is about to discard them. During a drain, they
-/// are all missed. With a wrong clock, nothing is known to be due.
+/// are all missed. Without an agreed time, nothing is known to be due.
 pub async fn settle<Q: QueueHandle>(queue: &Q, clock: &Clock, name: &Arc<str>) {
-    if queue.is_wall_clock_skewed() {
+    if queue.is_wall_clock_untrusted() {
         sleep(CLOCK_COMPARISON_WAIT).await;
     }
-    let Some(schedule) = find_overdue(queue, clock, name).filter(|_| !queue.is_wall_clock_skewed()) else { return };
+    let Some(schedule) = find_overdue(queue, clock, name).filter(|_| !queue.is_wall_clock_untrusted()) else { return };
     let can_run = queue.with_state(|state, _| !state.drain().drained);
     propose(queue, step(name, &schedule, WallMs(clock.wall_ms()), can_run)).await;
 }

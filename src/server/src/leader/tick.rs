@@ -59,7 +59,7 @@ async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock, test_clock: &Te
             queue.with_state(|state, _| TimerState::read(state));
 
         // Time never moves backward in the log. If an earlier clock was ahead, a tick would expire deadlines too early.
-        let hold_wall = log_clocks.wall.0 > clock.wall_ms() || queue.is_wall_clock_skewed();
+        let hold_wall = log_clocks.wall.0 > clock.wall_ms() || queue.is_wall_clock_untrusted();
         if hold_wall {
             next_deadline.wall = None;
         }

@@ -31,7 +31,7 @@ async fn run_token_gc<Q: QueueHandle>(queue: &Q) {
 
 async fn remove_stale_tokens<Q: QueueHandle>(queue: &Q) {
     // A wrong clock could make tokens that are still needed appear expired.
-    if queue.is_wall_clock_skewed() {
+    if queue.is_wall_clock_untrusted() {
         return;
     }
     let ended = queue.with_state(|state, _| removable_tokens(state));

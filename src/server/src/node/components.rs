@@ -101,13 +101,13 @@ impl NodeComponents {
         let pause_signals =
             config.start_paused.then(TerminationSignals::listen).transpose().map_err(ServerError::Runtime)?;
 
-        let clock = Clock::system();
+        let clock = reloadable.clock.clone();
         let descriptors = DescriptorBudget::from_limit(rlimit::limit());
         let api_address = listeners.api[0].local_addr().map_err(ServerError::Runtime)?;
         let peer = listeners::into_async(listeners.peer, descriptors.members).map_err(ServerError::Runtime)?;
         let api = listeners::into_async(listeners.api, descriptors.clients).map_err(ServerError::Runtime)?;
 
-        let node = open_node(node_options(config, &clock, &reloadable, &runner)).await?;
+        let node = open_node(node_options(config, &reloadable, &runner)).await?;
         if let Err(error) = check_access(config, &node, &reloadable.tls, api_address) {
             node.halt().await;
             return Err(error);
@@ -393,7 +393,7 @@ fn auth_mode(config: &Config, node: &Node, tls: &TlsPorts) -> AuthMode {
     node.with_state(|reading| reading.state().access().mode)
 }
 
-fn node_options(config: &Config, clock: &Clock, reloadable: &ReloadableSettings, runner: &Runner) -> NodeOptions {
+fn node_options(config: &Config, reloadable: &ReloadableSettings, runner: &Runner) -> NodeOptions {
     let founders = config.members.iter().map(|member| InitialMember {
         id: member.id,
         api: member.addresses.api.to_string(),
@@ -415,7 +415,7 @@ fn node_options(config: &Config, clock: &Clock, reloadable: &ReloadableSettings,
             ..RaftOptions::with_timers(config.timing)
         },
         outputs: Arc::clone(runner.outputs().expect("a node's supervisor is started with them")),
-        clock: clock.clone(),
+        clock: reloadable.clock.clone(),
     }
 }
 

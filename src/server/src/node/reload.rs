@@ -31,6 +31,8 @@ pub type ReloadTask = JoinHandle<()>;
 
 /// The settings that may change while the node runs.
 pub struct ReloadableSettings {
+    /// The node's clock. The certificates need it before the node is opened.
+    pub clock: Clock,
     pub tls: TlsPorts,
     pub level_max: LevelLimit,
 }
@@ -41,21 +43,23 @@ pub struct ReloadableSettings {
 /// Call this before the node opens its data. Opening can take minutes, and SIGHUP must not terminate the node during
 /// that time.
 pub fn open(config: &Config, reread: ConfigLoader) -> Result<(ReloadableSettings, Option<ReloadTask>), ServerError> {
+    let clock = Clock::system();
     let level_max = LevelLimit::default();
     if config.is_alone {
-        return Ok((ReloadableSettings { tls: TlsPorts::default(), level_max }, None));
+        return Ok((ReloadableSettings { clock, tls: TlsPorts::default(), level_max }, None));
     }
 
     level_max.set(config.feature_level_max);
     let terminal = Terminal::at_start();
     let hangup = signal(SignalKind::hangup()).map_err(ServerError::Runtime)?;
-    let opened = CertificateConfig::of(config).map(|config| NodeCertificates::open(config, now())).transpose()?;
+    let opened =
+        CertificateConfig::of(config).map(|config| NodeCertificates::open(config, clock.clone())).transpose()?;
     let (tls, certificates) = opened.unzip();
     let tls = tls.unwrap_or_default();
 
     let local_users = config.local_users.clone();
     let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), local_users, terminal, reread };
-    let settings = ReloadableSettings { tls: tls.clone(), level_max };
+    let settings = ReloadableSettings { clock, tls: tls.clone(), level_max };
     let reload_task = task::spawn(abort_on_panic(FAILURE, watcher.run(hangup, tls)));
     Ok((settings, Some(reload_task)))
 }
@@ -92,7 +96,7 @@ impl ConfigWatcher {
             let Some(mut certificates) = self.certificates.take() else { continue };
             // The files might be on a slow disk.
             let reloaded = spawn_blocking(move || {
-                certificates.refresh(settings, now());
+                certificates.refresh(settings);
                 certificates
             });
             self.certificates = Some(reloaded.await.expect("reading certificates does not panic"));
@@ -124,9 +128,4 @@ impl ConfigWatcher {
         }
         CertificateConfig::of(&config)
     }
-}
-
-/// The current Unix time in seconds.
-fn now() -> u64 {
-    Clock::system().wall_ms() / 1_000
 }

@@ -81,7 +81,8 @@ fn fill_disks(site: &Deployment) {
 }
 
 fn skew_clock(site: &Deployment) {
-    const AHEAD: Fault = Fault::ClockAhead(600);
+    // By this clock, all certificates have expired.
+    const AHEAD: Fault = Fault::ClockAhead(400 * 86_400);
     let [status, transfer] = commands("A clock is wrong");
     site.run(DESK, &format!("{transfer} 3"));
     site.fail(3, AHEAD);

@@ -24,7 +24,7 @@ async fn token_expires_on_time_despite_node_clock_skew() {
         cluster.until("the node to learn of the expiry", is_denied).await;
 
         let node = cluster.node(at);
-        let is_later = async || !node.status().is_wall_clock_off && node.clock().wall_ms() > long_after_expiry;
+        let is_later = async || node.status().is_time_agreed && node.clock().wall_ms() > long_after_expiry;
         cluster.until("the clocks to agree and to pass the expiry", is_later).await;
     }
 
@@ -34,7 +34,6 @@ async fn token_expires_on_time_despite_node_clock_skew() {
         for at in [leader, cluster.follower()] {
             let node = cluster.node(at);
             node.clock().set_skew(skew_ms);
-            cluster.until("the node to notice its skew", async || node.status().is_wall_clock_off).await;
 
             for (token, status) in [(&expired, 401_u16), (&valid, 200)] {
                 let read = cluster.request_at(at, token, Method::GET, "/v1/stats", "").await;

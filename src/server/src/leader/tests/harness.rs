@@ -135,7 +135,7 @@ impl QueueHandle for LeaderHarness {
         core.leads.then_some(Leadership { leader_term: core.leader_term, permit })
     }
 
-    fn is_wall_clock_skewed(&self) -> bool {
+    fn is_wall_clock_untrusted(&self) -> bool {
         false
     }
 

@@ -16,15 +16,13 @@ pub fn skew_warning(status: &RaftStatus) -> Option<String> {
         format!("the wall clock of node {id} is {} s {side}", ahead.unsigned_abs() / 1000)
     });
     let skews = descriptions.collect::<Vec<_>>().join(", ");
-    if status.role != RaftRole::Leader || !status.is_wall_clock_off {
-        return Some(skews);
-    }
-
-    let consequence = "so schedules and jobs with a start time wait until";
-    let is_own_clock_skewed = skewed.iter().any(|(id, _)| **id == status.id);
-    Some(if is_own_clock_skewed {
-        format!("{skews}; node {} is the leader, {consequence} its clock is correct", status.id)
+    Some(if suspends_timed_work(status) {
+        format!("{skews}, and no majority agrees on the time, so schedules and jobs with a start time wait")
     } else {
-        format!("{skews}, and no majority of the members agrees, {consequence} a majority does")
+        skews
     })
+}
+
+pub fn suspends_timed_work(status: &RaftStatus) -> bool {
+    status.role == RaftRole::Leader && !status.is_time_agreed
 }

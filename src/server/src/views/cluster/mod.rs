@@ -6,7 +6,7 @@ pub mod public_status;
 pub mod tls;
 
 use raftq_api::{ClusterStatus, LeaderView, LevelPinView, MemberView, PoolView, StateHashView, VoterChangeView};
-use raftq_common::{net::local_users::LocalUsers, tls::TlsPorts};
+use raftq_common::{clock::Clock, net::local_users::LocalUsers, tls::TlsPorts};
 use raftq_raft::{DiskState, JointConfig, LevelPin, MemberStatus, RaftRole, RaftStatus, RangeHashStatus};
 use raftq_types::access::AuthMode;
 
@@ -16,6 +16,7 @@ pub fn cluster_status(
     auth: AuthMode,
     local_users: Option<&LocalUsers>,
     ports: &TlsPorts,
+    clock: &Clock,
     pool: PoolView,
 ) -> ClusterStatus {
     ClusterStatus {
@@ -27,7 +28,7 @@ pub fn cluster_status(
         problem: leadership_problem(status),
         remarks: status.remarks.clone(),
         insecure: status.open_address.clone(),
-        tls: tls::tls_status(ports),
+        tls: tls::tls_status(ports, clock),
         auth: Some(auth.name().to_owned()),
         open: exposed_address(status, auth).map(str::to_owned),
         local_users: local_users.map(ToString::to_string),

@@ -9,13 +9,13 @@ use raftq_common::{
 };
 
 /// Returns `None` if both ports use plaintext.
-pub fn tls_status(ports: &TlsPorts) -> Option<TlsView> {
+pub fn tls_status(ports: &TlsPorts, clock: &Clock) -> Option<TlsView> {
     if ports.api.mode() == PortTlsMode::Off && ports.peer.mode() == PortTlsMode::Off {
         return None;
     }
 
     let certificates = ports.certificates();
-    let now = Clock::system().wall_ms() / 1_000;
+    let now = clock.real_wall_ms() / 1_000;
     let expiring = certificates.iter().filter(|certificate| certificate.expires_soon(now));
     Some(TlsView {
         api: port_view(&ports.api, CLIENT_PLAINTEXT_WINDOW),

@@ -161,7 +161,12 @@ fn local_cluster_problems(status: &RaftStatus) -> Vec<HealthProblemView> {
     }
     problems.extend(status.remarks.iter().map(|remark| HealthProblemView::warning("setup", to_sentence(remark))));
     if let Some(description) = clock_skew::skew_warning(status) {
-        problems.push(HealthProblemView::critical("clocks", format!("Clocks differ: {description}.")));
+        let text = format!("Clocks differ: {description}.");
+        problems.push(if status.is_time_agreed {
+            HealthProblemView::warning("clocks", text)
+        } else {
+            HealthProblemView::critical("clocks", text)
+        });
     }
     problems
 }

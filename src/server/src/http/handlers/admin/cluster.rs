@@ -47,7 +47,8 @@ pub async fn status(call: ApiRequest) -> JsonResult<ClusterStatus> {
     let (pool, auth) =
         view.with_state(|reading| (pool_view(reading.state(), scope.as_ref()), reading.state().access().mode));
     let status = call.http.node.status();
-    let whole = cluster::cluster_status(&status, auth, call.http.local_users.as_ref(), &call.http.tls, pool);
+    let http = &call.http;
+    let whole = cluster::cluster_status(&status, auth, http.local_users.as_ref(), &http.tls, http.node.clock(), pool);
     let shown = if call.principal.is_missing_role(Role::Read) { redact_status(whole) } else { whole };
     Ok(JsonResponse::json(&shown).at_index(status.applied))
 }

@@ -76,7 +76,10 @@ fn reply(call: &ApiRequest, view: &StateView, name: &str, is_whole: bool) -> Jso
         let members = call.http.node.status().members.len();
         schedule.notes.extend(long_commands::warning(&queue, &pool, members).map(Into::into));
     }
-    schedule.notes.extend(clock_skew::skew_warning(&call.http.node.status()).map(Into::into));
+    let status = call.http.node.status();
+    if clock_skew::suspends_timed_work(&status) {
+        schedule.notes.extend(clock_skew::skew_warning(&status).map(Into::into));
+    }
 
     schedule.spec = found.spec(&call.redaction(), is_whole).map(Box::new);
     schedule.application = found.application;
