@@ -23,6 +23,7 @@ pub struct Reachability {
 #[derive(Debug)]
 struct Outage {
     since: Instant,
+    last_failure: Instant,
     /// Whether requests time out. A member that rejects connections fails fast, so there is no need to skip it.
     is_silent: bool,
     probed_at: Option<Instant>,
@@ -37,9 +38,7 @@ impl Reachability {
             }
             // Other requests can take long on a healthy member.
             Some(CallError::Timeout { .. }) => {}
-            Some(CallError::Unreachable { .. }) => {
-                self.outages.lock().entry(id).or_insert_with(outage).is_silent = false;
-            }
+            Some(CallError::Unreachable { .. }) => record_failure(&mut self.outages.lock(), id).is_silent = false,
             _ => self.record_response(id),
         }
     }
@@ -49,7 +48,7 @@ impl Reachability {
     }
 
     pub fn record_timeout(&self, id: u64) {
-        self.outages.lock().entry(id).or_insert_with(outage).is_silent = true;
+        record_failure(&mut self.outages.lock(), id).is_silent = true;
     }
 
     /// The timeout for an optional request, or `None` if the member should be skipped.
@@ -67,10 +66,19 @@ impl Reachability {
     pub fn downtime(&self, id: u64) -> Option<Duration> {
         self.outages.lock().get(&id).map(|outage| outage.since.elapsed())
     }
+
+    /// Whether the last request to the member failed, and did so after `start`.
+    pub fn has_failed_since(&self, id: u64, start: Instant) -> bool {
+        self.outages.lock().get(&id).is_some_and(|outage| outage.last_failure >= start)
+    }
 }
 
-fn outage() -> Outage {
-    Outage { since: Instant::now(), is_silent: false, probed_at: None }
+fn record_failure(outages: &mut BTreeMap<u64, Outage>, id: u64) -> &mut Outage {
+    let now = Instant::now();
+    let outage =
+        outages.entry(id).or_insert(Outage { since: now, last_failure: now, is_silent: false, probed_at: None });
+    outage.last_failure = now;
+    outage
 }
 
 #[cfg(test)]

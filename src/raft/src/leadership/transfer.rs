@@ -4,8 +4,9 @@
 //! election. If the transfer fails, the leader resumes and proposes the waiting requests. openraft's built-in transfer
 //! is not used, because it makes the leader reject writes until another leader is elected, which may never happen.
 
-use std::{cmp::Reverse, time::Duration};
+use std::{cmp::Reverse, pin::pin, time::Duration};
 
+use futures::future::maybe_done;
 use tokio::time::{Instant, timeout};
 
 use crate::{
@@ -24,9 +25,27 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A voter that lags by more entries than this must catch up first, while writes continue.
 const LAG_MAX: u64 = 256;
 
+/// What a transfer does about the entries that are proposed but not yet applied.
+#[derive(Clone, Copy)]
+pub enum InFlight {
+    /// Waits for them, so that their clients learn the outcome.
+    Drain,
+    /// Leaves them to the successor, because this leader cannot finish them.
+    Abandon,
+}
+
 impl NodeCore {
     /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the resulting leader.
     pub async fn transfer_leadership(&self, to: Option<u64>, deadline: Instant) -> MembershipResult<u64> {
+        self.transfer_with(InFlight::Drain, to, deadline).await
+    }
+
+    pub(crate) async fn transfer_with(
+        &self,
+        entries: InFlight,
+        to: Option<u64>,
+        deadline: Instant,
+    ) -> MembershipResult<u64> {
         self.ensure_leader()?;
 
         // Stop retrying once this node has stepped down, however long it takes to learn of the next leader.
@@ -35,7 +54,7 @@ impl NodeCore {
             if successor == self.options.id {
                 return Ok(successor);
             }
-            if let Some(leader) = self.trigger_election_on(successor, self.metrics().vote).await? {
+            if let Some(leader) = self.trigger_election_on(successor, self.metrics().vote, entries).await? {
                 return Ok(leader);
             }
         }
@@ -89,12 +108,23 @@ impl NodeCore {
 
     /// Tells `successor` to start an election if its leader has `vote`, and waits briefly. Returns the new leader,
     /// if another node took over.
-    pub(crate) async fn trigger_election_on(&self, successor: u64, vote: Vote) -> MembershipResult<Option<u64>> {
+    pub(crate) async fn trigger_election_on(
+        &self,
+        successor: u64,
+        vote: Vote,
+        entries: InFlight,
+    ) -> MembershipResult<Option<u64>> {
         let lease = Duration::from_millis(self.options.raft.timers.election_max_ms);
 
         // Proposals pause until this function returns, because voters reject a candidate whose log is behind theirs.
-        // A timeout is harmless, because a stuck entry in flight also blocks further proposals.
-        let _paused = timeout(lease, self.in_flight.reserve_all()).await;
+        // The reservation holds back new entries even while it is incomplete.
+        let mut pause = pin!(maybe_done(self.in_flight.reserve_all()));
+        let drain_timeout = match entries {
+            InFlight::Drain => lease,
+            InFlight::Abandon => Duration::ZERO,
+        };
+        drop(timeout(drain_timeout, pause.as_mut()).await);
+
         let Some(leader_id) = self.own_leadership() else { return Ok(None) };
         let member = self.require_member(successor)?;
 

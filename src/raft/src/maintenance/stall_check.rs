@@ -7,15 +7,20 @@ use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use openraft::LogIdOptionExt;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
     fatal::FatalError,
+    leadership::transfer::InFlight,
     node_core::NodeCore,
     rpc::message::{ReadIndexRequest, RpcKind, StatusReply},
 };
 
-const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A transfer can take this many election timeouts, which allows for a second election.
+const TRANSFER_ELECTIONS: u64 = 3;
+const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const SUCCESSOR_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state machine can lag this many times longer than the log. A log write is always small, but one bulk request or
 /// one query on a cold disk can take seconds on a healthy node.
 const APPLY_FACTOR: u64 = 6;
@@ -52,13 +57,17 @@ impl StallCheck {
         let Some(stalled_ms) = self.stuck_for_ms(core) else { return };
 
         tracing::error!(stalled_ms, "this leader is making no progress; transferring leadership");
-        let transfer =
-            timeout(TRANSFER_TIMEOUT, core.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT)).await;
-        if matches!(transfer, Ok(Ok(_))) {
-            return;
-        }
+        let elections = Duration::from_millis(core.options.raft.timers.election_max_ms * TRANSFER_ELECTIONS);
+        let deadline = Instant::now() + elections.max(TRANSFER_TIMEOUT_MIN);
+        let successor = tokio::select! {
+            transfer = timeout_at(deadline, core.transfer_with(InFlight::Abandon, None, deadline)) => match transfer {
+                Ok(Ok(_)) => return,
+                Ok(Err(_)) | Err(_) => find_successor(core).await,
+            },
+            successor = wait_for_successor(core) => Some(successor),
+        };
 
-        if let Some(successor) = find_successor(core).await {
+        if let Some(successor) = successor {
             tracing::warn!(successor, "another node has taken over; this node rejoins when its disk responds");
             core.deposed_term.store(leadership.term, Ordering::Relaxed);
         } else if core.own_leadership().is_some()
@@ -80,6 +89,15 @@ impl StallCheck {
     }
 }
 
+async fn wait_for_successor(core: &NodeCore) -> u64 {
+    loop {
+        sleep(SUCCESSOR_POLL_INTERVAL).await;
+        if let Some(successor) = find_successor(core).await {
+            return successor;
+        }
+    }
+}
+
 /// Asks the other voters whether one of them leads. Raft reports a new leader only after it has stored the new vote,
 /// which a stuck disk prevents. Only a leader that a majority confirms returns a read index.
 async fn find_successor(core: &NodeCore) -> Option<u64> {
@@ -87,7 +105,7 @@ async fn find_successor(core: &NodeCore) -> Option<u64> {
     let others = membership.membership().nodes().filter(|(id, _)| **id != core.options.id);
     let mut responses: FuturesUnordered<_> = others
         .map(|(&id, member)| {
-            core.call_member::<_, u64>((id, member), RpcKind::ReadIndex, &ReadIndexRequest, TRANSFER_TIMEOUT)
+            core.call_member::<_, u64>((id, member), RpcKind::ReadIndex, &ReadIndexRequest, REQUEST_TIMEOUT)
                 .map(move |index| index.is_ok().then_some(id))
         })
         .collect();

@@ -23,7 +23,7 @@ impl NodeCore {
         let known = self.problem.borrow().clone();
         known
             .or_else(|| self.cut_off_reason())
-            .or_else(|| self.has_lost_quorum().then(|| QUORUM_LOST.to_owned()))
+            .or_else(|| (self.awaited_members().is_empty() && self.has_lost_quorum()).then(|| QUORUM_LOST.to_owned()))
             .or_else(|| self.level_problem())
     }
 
@@ -128,6 +128,8 @@ impl NodeCore {
         let membership = metrics.membership_config.membership();
         let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or(0);
+        // In this order, a member whose first response arrives in between is in both sets, and not in neither.
+        let awaited = self.awaited_members();
         let responsive = self.recently_responsive();
         let required = self.log_ends.required_index(metrics.current_term);
         let durable = last.min(*self.log.watch_durable_index().borrow());
@@ -139,7 +141,7 @@ impl NodeCore {
             // A new leader does not know yet which entries the other members have.
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.index());
             let applied = if is_self && metrics.replication.is_some() { Some(durable) } else { matched };
-            let recent = responsive.as_ref().map(|responsive| responsive.contains(&id));
+            let recent = responsive.as_ref().filter(|_| !awaited.contains(&id)).map(|ids| ids.contains(&id));
             MemberStatus {
                 id,
                 api: member.api.clone(),

@@ -1,7 +1,10 @@
 //! Decides whether a member is healthy. Heartbeats do not reach the disk, so a response alone proves nothing: a healthy
 //! member has also stored the entries that the leader had ten seconds ago.
 
-use std::{collections::VecDeque, time::Duration};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    time::Duration,
+};
 
 use raftq_common::sync::Mutex;
 use tokio::time::Instant;
@@ -20,6 +23,7 @@ pub struct LogEnds(Mutex<Samples>);
 #[derive(Debug, Default)]
 struct Samples {
     term: u64,
+    first_taken_at: Option<Instant>,
     taken_at: Option<Instant>,
     indexes: VecDeque<u64>,
 }
@@ -29,7 +33,7 @@ impl LogEnds {
     pub fn record(&self, term: u64, last_index: u64, now: Instant) {
         let mut samples = self.0.lock();
         if samples.term != term {
-            *samples = Samples { term, ..Samples::default() };
+            *samples = Samples { term, first_taken_at: Some(now), ..Samples::default() };
         }
         if samples.taken_at.is_some_and(|at| now - at < SAMPLE_INTERVAL) {
             return;
@@ -42,6 +46,12 @@ impl LogEnds {
         }
     }
 
+    /// When the leader took its first sample in this term.
+    fn term_start(&self, term: u64) -> Option<Instant> {
+        let samples = self.0.lock();
+        samples.first_taken_at.filter(|_| samples.term == term)
+    }
+
     /// The entry that a healthy member has stored by now. A new leader requires none.
     pub fn required_index(&self, term: u64) -> Option<u64> {
         let samples = self.0.lock();
@@ -50,6 +60,19 @@ impl LogEnds {
 }
 
 impl NodeCore {
+    /// The members that a new leader knows nothing about yet: they have neither responded in its term nor failed to.
+    pub(crate) fn awaited_members(&self) -> BTreeSet<u64> {
+        let (term, mut awaited): (u64, BTreeSet<u64>) = self.with_metrics(|metrics| {
+            let unheard = metrics.heartbeat.iter().flatten().filter(|(id, at)| at.is_none() && **id != self.options.id);
+            (metrics.current_term, unheard.map(|(&id, _)| id).collect())
+        });
+        if let Some(start) = self.log_ends.term_start(term) {
+            let is_new = start.elapsed() <= self.contact_timeout();
+            awaited.retain(|id| is_new && !self.reachability.has_failed_since(*id, start.into_std()));
+        }
+        awaited
+    }
+
     /// Why a write through this node cannot be stored, if this node knows a reason.
     pub fn storage_problem(&self) -> Option<&'static str> {
         if self.log.sync_latency().writes.stalled_ms() >= STORE_SECONDS as u64 * 1000 {

@@ -45,7 +45,8 @@ impl NodeCore {
             let lists = [from, to].into_iter().filter(|voters| !is_majority(voters, answering));
             lists.flat_map(|voters| voters.difference(answering).copied()).collect()
         };
-        let waits_for = self.recently_responsive().map_or_default(|answering| lacking(&answering));
+        let awaited = self.awaited_members();
+        let waits_for = self.recently_responsive().map_or_default(|answering| lacking(&(&answering | &awaited)));
         Some(JointConfig { from: from.clone(), to: to.clone(), waits_for })
     }
 

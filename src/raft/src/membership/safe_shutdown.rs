@@ -69,7 +69,7 @@ impl NodeCore {
         Some(silences.into_iter().filter(|(_, silent)| *silent <= self.contact_timeout()).map(|(id, _)| id).collect())
     }
 
-    fn contact_timeout(&self) -> Duration {
+    pub(super) fn contact_timeout(&self) -> Duration {
         Duration::from_millis(self.options.raft.timers.election_max_ms * 2)
     }
 }

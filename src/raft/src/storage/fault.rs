@@ -40,6 +40,8 @@ static FAULTY_DISKS: Mutex<BTreeMap<PathBuf, DiskFault>> = Mutex::new(BTreeMap::
 pub enum DiskFault {
     /// Delays each write by this duration.
     Slow(Duration),
+    /// Blocks each write until the fault is cleared.
+    Hung,
     Broken,
 }
 
@@ -66,13 +68,17 @@ pub fn delayed_writes(journal: &Path) -> u64 {
 /// Applies the disk's fault, if any, to a write to `file`.
 pub(super) fn inject_fault(file: &Path) -> io::Result<()> {
     let journal = file.parent().unwrap_or(file);
+    while FAULTY_DISKS.lock().get(journal) == Some(&DiskFault::Hung) {
+        std::thread::sleep(Duration::from_millis(10));
+    }
+
     let fault = FAULTY_DISKS.lock().get(journal).copied();
     if let Some(DiskFault::Slow(by)) = fault {
         std::thread::sleep(by);
         *DELAYED_WRITES.lock().entry(journal.to_path_buf()).or_default() += 1;
     }
     match fault {
-        None | Some(DiskFault::Slow(_)) => Ok(()),
+        None | Some(DiskFault::Slow(_) | DiskFault::Hung) => Ok(()),
         Some(DiskFault::Broken) => Err(io::Error::other(BROKEN)),
     }
 }

@@ -242,8 +242,8 @@ async fn leader_remains_after_failed_transfer() {
     let term = leader.status().term;
 
     // The follower responds to heartbeats, but the transfer request carries the vote of an earlier term.
-    let response =
-        leader.core().trigger_election_on(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
+    let vote = openraft::Vote::new_committed(term - 1, leader.id());
+    let response = leader.core().trigger_election_on(follower.id(), vote, leadership::transfer::InFlight::Drain).await;
 
     assert_eq!(response, Ok(None));
     leader.propose(tick(), test_deadline()).await.expect("the node remains the leader");

@@ -12,6 +12,7 @@ mod disk;
 mod every_row;
 mod faults;
 mod features;
+mod handover;
 mod large;
 mod members;
 mod nemesis;

@@ -71,7 +71,7 @@ impl NemesisCluster {
         let is_fast = |id: &u64| match self.hosts[id].disk_fault {
             None => true,
             Some(DiskFault::Slow(delay)) => delay <= SLOW_DISK_THRESHOLD,
-            Some(DiskFault::Broken) => false,
+            Some(DiskFault::Broken | DiskFault::Hung) => false,
         };
         let healthy: Vec<u64> = self.running().map(|(id, _)| id).filter(is_fast).collect();
         let groups = (0..1_usize << healthy.len()).map(|bits| {
