@@ -118,6 +118,7 @@ pub use state::rows::{LoadBudget, PinnedRows};
 pub use state::view::{ReadAbandoned, ReadCounters, ReadWork, StateView};
 pub use status::KnownLeader;
 pub use status::{LeaderInfo, Leadership, MemberStatus, RaftRole, RaftStatus, RangeHashStatus, SyncStatus};
+pub use storage::PinRevoked;
 pub use types::Member;
 pub use upgrade::level_pin::{LevelLimit, LevelPin};
 

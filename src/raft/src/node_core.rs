@@ -22,7 +22,7 @@ use tokio::{
 use tokio_util::task::TaskTracker;
 
 use crate::{
-    backup::last_backup::LastBackup,
+    backup::{RevokedBackups, last_backup::LastBackup},
     fatal::{FatalError, FatalErrorSlot},
     leadership::{
         leader_lease::LeaderLeaseClock,
@@ -110,6 +110,7 @@ pub struct NodeCore {
     /// The most recently requested slice of this node's rows.
     pub range_hash: watch::Sender<Option<RangeHashStatus>>,
     pub last_backup: LastBackup,
+    pub revoked_backups: RevokedBackups,
     pub compaction: CompactionSignals,
     /// Held while the membership is being changed.
     pub membership_change: tokio::sync::Mutex<()>,

@@ -1,11 +1,15 @@
 //! Tests of running jobs while a majority of the disks is low on space or full. No lease may expire because the cluster
 //! rejected a call, and every result must be accepted once space is available.
 
-use std::{fs, time::Duration};
+use std::{
+    fs,
+    io::{self, Read},
+    time::Duration,
+};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Fault, Grant, Process, Session, eventually};
+use crate::harness::{Cli, Cluster, Fault, Grant, Process, Session, eventually};
 
 const SOON: Duration = Duration::from_secs(60);
 const LOW: Fault = Fault::LowSpace(256 << 20);
@@ -156,4 +160,41 @@ fn low_disk_rejects_child_jobs_and_lets_other_work_finish() {
     cluster.nodes.iter().for_each(|node| node.clear_fault(LOW));
     assert_ran_once(&session.wait_status(parent, "success"));
     assert_eq!(session.post("/v1/leases", &children).ok()["results"][0]["ok"], true);
+}
+
+#[test]
+fn backup_that_pins_deleted_jobs_fails_with_the_cause_and_leaves_no_file() {
+    let mut cluster = Cluster::builder().nodes(1).configure();
+    cluster.enable_faults();
+    cluster.start_all();
+    cluster.settle();
+    let session = Session::new(&cluster, "q");
+    let large = json!({"queue": session.queue, "kind": "task", "args": "x".repeat(900_000)});
+    // This is more than the node, the sockets and the client buffer.
+    let jobs: Vec<String> = (0..32).map(|_| session.submit(&large).to_string()).collect();
+    let raftq = |line: &str| Cli::in_shell("sh", line).current_dir(cluster.directory()).client_of(&cluster).run();
+    assert_eq!(raftq("raftq cluster snapshot && mkfifo backup.partial").code, 0);
+    fill(&cluster, LOW, "low", || ());
+
+    let failed = std::thread::scope(|scope| {
+        let backup = scope.spawn(|| raftq("raftq cluster backup --out backup"));
+        // The pipe acts as a disk that accepts one byte, and then stalls.
+        let mut disk = fs::File::open(cluster.directory().join("backup.partial")).unwrap();
+        disk.read_exact(&mut [0]).unwrap();
+
+        let jobs = jobs.join(" ");
+        let deleted = raftq(&format!("raftq cancel {jobs} && raftq delete {jobs}"));
+        assert_eq!(deleted.code, 0, "{deleted:?}");
+        eventually("the node ends the backup", SOON, || {
+            cluster.node(1).log().contains("aborting a backup").then_some(())
+        });
+        io::copy(&mut disk, &mut io::sink()).unwrap();
+        backup.join().unwrap()
+    });
+
+    assert_ne!(failed.code, 0);
+    assert!(failed.stderr.contains("cannot complete the backup: the node's disk is low on space"), "{failed:?}");
+    assert_eq!(raftq("ls backup*").stdout, "");
+    let repeated = raftq("raftq cluster backup --out backup");
+    assert_eq!(repeated.code, 0, "{repeated:?}");
 }

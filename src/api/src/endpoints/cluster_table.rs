@@ -129,7 +129,8 @@ endpoints! {
         /// The backup contains every write that was acknowledged before the request. `raftq cluster verify` checks the
         /// file.
         #[openapi(status(200, "The file."))]
-        Backup = Get "/cluster/backup", BackUp => bodies::OctetStream;
+        Backup = Get "/cluster/backup", BackUp,
+            query: queries::BackupQuery => bodies::OctetStream;
 
         /// Records that a backup was stored successfully.
         ///

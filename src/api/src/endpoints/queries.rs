@@ -378,6 +378,16 @@ pub struct EventsQuery {
     pub from: Option<String>,
 }
 
+/// The parameters of [`Backup`](super::Backup).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct BackupQuery {
+    /// The log index in the `raftq-index` header of a download that broke off. If this node ended that download to free
+    /// disk space, the request fails with `no_space`.
+    pub retry_of: Option<u64>,
+}
+
 /// The parameters of [`Restore`](super::Restore).
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

@@ -13,17 +13,19 @@ pub mod recover;
 pub mod restore;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     fs::File,
     io::{self, Read},
     panic::{AssertUnwindSafe, catch_unwind},
     path::Path,
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
 use openraft::{LogIdOptionExt, metrics::WaitError};
+use raftq_common::sync::Mutex;
 use raftq_core::{
     State,
     rows::{Row, RowKey, RowReader},
@@ -43,12 +45,14 @@ use crate::{
     node_core::NodeCore,
     snapshot::file::{self, SnapshotError, SnapshotHeader, SnapshotTrailer},
     state::{replica::AppliedPosition, rows},
-    storage::{ClusterId, ColumnFamilySpec},
+    storage::{ClusterId, ColumnFamilySpec, PinRevoked},
 };
 
 /// How long to wait for a snapshot before another one is requested. A request does nothing while a snapshot is being
 /// built.
 const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How many revoked backups a node remembers.
+const REVOKED_MAX: usize = 64;
 
 /// The content of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -80,12 +84,31 @@ pub struct Backup {
     pub chunks: BoxStream<'static, io::Result<Bytes>>,
 }
 
+/// The indexes of the latest backups that this node has ended to free disk space. HTTP cannot report an error after the
+/// response has begun, so the client asks for the cause afterward.
+#[derive(Clone, Default)]
+pub struct RevokedBackups(Arc<Mutex<VecDeque<u64>>>);
+
+impl RevokedBackups {
+    pub fn contains(&self, index: u64) -> bool {
+        self.0.lock().contains(&index)
+    }
+
+    fn add(&self, index: u64) {
+        let mut indexes = self.0.lock();
+        indexes.push_front(index);
+        indexes.truncate(REVOKED_MAX);
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("cannot start a backup: this node is already sending too many; retry later, or use another node")]
     Busy,
+    #[error("cannot complete the backup: {0}; start a new backup")]
+    Revoked(#[from] PinRevoked),
     #[error("cannot read the state: {0}")]
     Io(#[from] io::Error),
 }
@@ -298,7 +321,17 @@ impl NodeCore {
     pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
         let (meta, state) = self.snapshots.pin_for_backup().ok_or(BackupError::Busy)?;
         let index = meta.last_log_id.ok_or_else(|| io::Error::other("this node has applied no entries"))?.index;
-        let bytes = state.encoded_size().await?;
-        Ok(Backup { index, bytes, chunks: state.chunks().boxed() })
+        let measured = state.encoded_size().await;
+        if state.is_revoked() {
+            return Err(PinRevoked.into());
+        }
+
+        let bytes = measured?;
+        let revoked_backups = self.revoked_backups.clone();
+        let chunks = state.chunks_with(move |revoked| {
+            revoked_backups.add(index);
+            tracing::warn!(index, cause = %revoked, "aborting a backup");
+        });
+        Ok(Backup { index, bytes, chunks: chunks.boxed() })
     }
 }

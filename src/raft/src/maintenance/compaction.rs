@@ -1,6 +1,10 @@
-//! Frees the disk space of deleted jobs, by compacting their key ranges in the background.
+//! Frees the disk space of deleted jobs, by compacting their key ranges in the background. While the disk is low, a
+//! backup, snapshot transfer or query that keeps those jobs pinned is ended.
 
-use std::{path::PathBuf, sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep, timeout};
 
@@ -24,7 +28,9 @@ const PIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct CompactionTask {
     core: Arc<NodeCore>,
-    store_path: PathBuf,
+    store: Weak<Store>,
+    /// The stores that snapshots have replaced. Each stays on disk for as long as a reader pins it.
+    replaced_stores: Vec<Weak<Store>>,
     garbage: Garbage,
     /// A position after the deletion of all the garbage.
     deleted_at: WritePosition,
@@ -36,7 +42,8 @@ impl CompactionTask {
     pub fn new(core: Arc<NodeCore>) -> Self {
         Self {
             core,
-            store_path: PathBuf::new(),
+            store: Weak::new(),
+            replaced_stores: Vec::new(),
             garbage: Garbage::default(),
             deleted_at: WritePosition::default(),
             is_requested: false,
@@ -62,16 +69,19 @@ impl CompactionTask {
     async fn check(&mut self) -> Result<Duration, StorageError> {
         let deleted = self.core.replica.take_deleted_jobs();
         let store = self.core.replica.store();
-        let is_new_store = store.path() != self.store_path;
+        let is_new_store = !self.store.ptr_eq(&Arc::downgrade(&store));
         if is_new_store {
             // An installed snapshot contains no deleted rows, and its writes are numbered from the start.
-            self.store_path = store.path().to_path_buf();
+            self.replaced_stores.push(std::mem::replace(&mut self.store, Arc::downgrade(&store)));
             self.garbage = Garbage::default();
             self.deleted_at = WritePosition::default();
         }
 
+        self.revoke_replaced_stores();
+
         if !deleted.is_empty() {
-            self.deleted_at = store.write_position();
+            // Deletions that were recorded just before a snapshot was installed have a position of the old store.
+            self.deleted_at = deleted.written_at.min(store.write_position());
         } else if self.garbage.bytes() == 0 && !is_new_store {
             self.is_requested = false;
             return Ok(Duration::ZERO);
@@ -80,6 +90,7 @@ impl CompactionTask {
         let is_pinned = !self.wait_for_pins(&store).await;
         let is_requested = !is_pinned && std::mem::take(&mut self.is_requested);
         let core = Arc::clone(&self.core);
+        let deleted_at = self.deleted_at;
         let mut garbage = std::mem::take(&mut self.garbage);
         let working = self.core.blocking.spawn_blocking(move || {
             let started_at = Instant::now();
@@ -92,6 +103,8 @@ impl CompactionTask {
             let is_large = garbage.bytes() >= store.stored_bytes() / GARBAGE_SHARE_DIVISOR;
             if !is_pinned && (is_large || is_requested || core.is_short_of_space()) {
                 garbage.compact(&store, || core.free_bytes())?;
+            } else if is_pinned && garbage.bytes() > 0 && core.is_short_of_space() {
+                store.revoke_pins_before(deleted_at);
             }
             Ok::<_, StorageError>((garbage, started_at.elapsed()))
         });
@@ -100,6 +113,15 @@ impl CompactionTask {
         let (garbage, work) = working.await.unwrap_or_else(|_| Ok(Default::default()))?;
         self.garbage = garbage;
         Ok(work)
+    }
+
+    fn revoke_replaced_stores(&mut self) {
+        self.replaced_stores.retain(|store| store.strong_count() > 0);
+        if !self.replaced_stores.is_empty() && self.core.is_short_of_space() {
+            for store in self.replaced_stores.drain(..).filter_map(|store| store.upgrade()) {
+                store.revoke_pins_before(WritePosition::END);
+            }
+        }
     }
 
     /// Waits until no pinned view can see the deleted rows, which a flush or a compaction would have to keep. Returns

@@ -136,6 +136,11 @@ impl Node {
         self.core.backup().await
     }
 
+    /// Whether this node has ended a backup at this index to free disk space.
+    pub fn was_backup_revoked(&self, index: u64) -> bool {
+        self.core.revoked_backups.contains(index)
+    }
+
     /// Records that a client has received a complete backup. Returns the recorded time.
     pub async fn confirm_backup(&self) -> u64 {
         let core = Arc::clone(&self.core);

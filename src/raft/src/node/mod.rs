@@ -30,6 +30,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use self::opened_storage::OpenedStorage;
 use crate::{
+    backup::RevokedBackups,
     backup::last_backup::LastBackup,
     fatal::{FatalError, FatalErrorSlot},
     hints::REJOIN_HINT,
@@ -235,6 +236,7 @@ impl Node {
             disks: watch::Sender::default(),
             levels: watch::Sender::default(),
             wall_clock: watch::Sender::default(),
+            revoked_backups: RevokedBackups::default(),
             problem: watch::Sender::new(None),
             members_with_leader: watch::Sender::default(),
             outdated_members: watch::Sender::default(),

@@ -28,7 +28,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{
-    Stream, StreamExt, TryStreamExt,
+    FutureExt, Stream, StreamExt, TryStreamExt,
     future::ok,
     stream::{self, BoxStream},
 };
@@ -48,7 +48,7 @@ use crate::{
         throttled_file::ThrottledFile,
     },
     state::{apply::Applier, replica::Replica, rows::FAMILIES},
-    storage::{DataDir, DiskIdentity, StorageError, Store, StoreGeneration, StoreSnapshot},
+    storage::{DataDir, DiskIdentity, PinRevoked, StorageError, Store, StoreGeneration, StoreSnapshot},
     types::{LogId, SnapshotMeta, TypeConfig},
 };
 
@@ -180,9 +180,22 @@ impl SnapshotSource {
 impl PinnedSnapshot {
     /// Encodes the snapshot while the stream is read.
     pub fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> {
+        self.chunks_with(|revoked| tracing::warn!(cause = %revoked, "aborting a snapshot"))
+    }
+
+    /// Like [`Self::chunks`], but calls `on_revoked` if the stream ends for that reason, even if nobody reads it.
+    pub fn chunks_with(
+        self,
+        on_revoked: impl FnOnce(&PinRevoked) + Send + 'static,
+    ) -> impl Stream<Item = io::Result<Bytes>> {
         let tasks = self.snapshots.tasks.clone();
         let stopping = self.snapshots.stopping.clone();
-        sender::chunks(tasks, stopping, STALL_TIMEOUT, move |out| self.write(out))
+        let revoked = self.rows.revoked().inspect(on_revoked);
+        sender::chunks(&tasks, stopping, revoked, STALL_TIMEOUT, move |out| self.write(out))
+    }
+
+    pub fn is_revoked(&self) -> bool {
+        self.rows.is_revoked()
     }
 
     /// Returns the exact size of the snapshot. This reads every row, so it also detects corruption.

@@ -2,7 +2,7 @@
 //!
 //! Encoding a snapshot keeps a core busy for seconds and competes with requests, so the writer sleeps between chunks.
 //! The writer is at most [`BUFFERED_CHUNKS`] chunks ahead of the connection. It exits when the receiver disconnects or
-//! stalls, or when the node stops.
+//! stalls, when the pinned rows are revoked, or when the node stops.
 
 use std::{
     io::{self, Write},
@@ -10,11 +10,19 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, future::ready, stream};
-use tokio::{runtime::Handle, sync::mpsc, time::timeout};
+use futures::{
+    FutureExt, Stream, StreamExt,
+    future::{BoxFuture, Shared, ready},
+    stream,
+};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, oneshot},
+    time::timeout,
+};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::fatal::shutdown_error;
+use crate::{fatal::shutdown_error, storage::PinRevoked};
 
 /// The size of a chunk.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -33,37 +41,55 @@ pub struct ChunkWriter {
     chunk: Vec<u8>,
     chunk_started_at: Instant,
     stopping: CancellationToken,
+    revoked: Shared<BoxFuture<'static, PinRevoked>>,
     stall_timeout: Duration,
     runtime: Handle,
 }
 
 /// Runs `write` on a blocking thread and streams its output in chunks. Writing starts when the first chunk is
-/// requested. If `write` fails, the stream's last item is an error.
-pub fn chunks(
-    tasks: TaskTracker,
+/// requested. If `write` fails or `revoked` completes, the stream's last item is an error.
+pub fn chunks<W, R>(
+    tasks: &TaskTracker,
     stopping: CancellationToken,
+    revoked: R,
     stall_timeout: Duration,
-    write: impl FnOnce(&mut ChunkWriter) -> io::Result<()> + Send + 'static,
-) -> impl Stream<Item = io::Result<Bytes>> {
-    let start = async move {
-        let (chunks, mut receiver) = mpsc::channel(BUFFERED_CHUNKS);
-        let runtime = Handle::current();
-        let mut writer = ChunkWriter {
-            chunks,
-            chunk: Vec::new(),
-            chunk_started_at: Instant::now(),
-            stopping,
-            stall_timeout,
-            runtime,
-        };
-        let writing = tasks.spawn_blocking(move || write(&mut writer).and_then(|()| writer.send()));
-
-        // The channel also closes after a failure. Without the final error, a partial snapshot would look complete.
-        let output = stream::poll_fn(move |context| receiver.poll_recv(context)).map(Ok);
-        let failure = async move { writing.await.map_err(io::Error::other).flatten().err().map(Err) };
-        output.chain(stream::once(failure).filter_map(ready))
+    write: W,
+) -> impl Stream<Item = io::Result<Bytes>> + use<W, R>
+where
+    W: FnOnce(&mut ChunkWriter) -> io::Result<()> + Send + 'static,
+    R: Future<Output = PinRevoked> + Send + 'static,
+{
+    let (chunks, mut receiver) = mpsc::channel(BUFFERED_CHUNKS);
+    let (request, requested) = oneshot::channel();
+    let mut writer = ChunkWriter {
+        chunks,
+        chunk: Vec::new(),
+        chunk_started_at: Instant::now(),
+        stopping,
+        revoked: revoked.boxed().shared(),
+        stall_timeout,
+        runtime: Handle::current(),
     };
-    stream::once(start).flatten()
+
+    // The thread owns `write` from the start, so that it can release the rows even if the stream is never polled.
+    let writing = tasks.spawn_blocking(move || {
+        writer.wait_for_receiver(requested)?;
+        writer.chunk_started_at = Instant::now();
+        write(&mut writer).and_then(|()| writer.send())
+    });
+
+    let mut request = Some(request);
+    let output = stream::poll_fn(move |context| {
+        if let Some(request) = request.take() {
+            // A writer that has already failed reports that below.
+            _ = request.send(());
+        }
+        receiver.poll_recv(context)
+    });
+
+    // The channel also closes after a failure. Without the final error, a partial snapshot would look complete.
+    let failure = async move { writing.await.map_err(io::Error::other).flatten().err().map(Err) };
+    output.map(Ok).chain(stream::once(failure).filter_map(ready))
 }
 
 impl ChunkWriter {
@@ -76,20 +102,21 @@ impl ChunkWriter {
         // Waiting for the receiver uses no CPU, so it does not lengthen the sleep.
         let encoding_time = self.chunk_started_at.elapsed();
         let chunk = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES)).into();
-        self.deliver(chunk)?;
+        self.wait_for_receiver(self.chunks.send(chunk))?;
 
         std::thread::sleep((encoding_time * SLEEP_RATIO).min(SLEEP_MAX));
         self.chunk_started_at = Instant::now();
         Ok(())
     }
 
-    /// Blocks until the channel has room for the chunk.
-    fn deliver(&self, chunk: Bytes) -> io::Result<()> {
+    /// Blocks until `progress` completes, which fails if the receiver is gone.
+    fn wait_for_receiver<E>(&self, progress: impl Future<Output = Result<(), E>>) -> io::Result<()> {
         self.runtime.block_on(async {
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => Err(shutdown_error()),
-                sent = timeout(self.stall_timeout, self.chunks.send(chunk)) => match sent {
+                revoked = self.revoked.clone() => Err(io::Error::new(io::ErrorKind::StorageFull, revoked)),
+                sent = timeout(self.stall_timeout, progress) => match sent {
                     Ok(Ok(())) => Ok(()),
                     Ok(Err(_)) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the receiver disconnected")),
                     Err(_) => {
@@ -119,7 +146,7 @@ impl Write for ChunkWriter {
 
 #[cfg(test)]
 mod tests {
-    use futures::TryStreamExt;
+    use futures::{TryStreamExt, future::pending};
 
     use super::*;
 
@@ -131,7 +158,7 @@ mod tests {
 
     #[tokio::test]
     async fn chunks_contain_all_written_data_in_order() {
-        let sent = chunks(TaskTracker::new(), CancellationToken::new(), STALL_TIMEOUT, written);
+        let sent = chunks(&TaskTracker::new(), CancellationToken::new(), pending(), STALL_TIMEOUT, written);
         let sent: Vec<Bytes> = sent.try_collect().await.unwrap();
         assert!(sent.iter().all(|chunk| (1..=CHUNK_BYTES).contains(&chunk.len())));
         let expect: Vec<u8> = (0..BYTES / 100).flat_map(|number| [number as u8; 100]).collect();
@@ -141,7 +168,7 @@ mod tests {
     #[tokio::test]
     async fn dropping_chunks_stops_writer() {
         let tasks = TaskTracker::new();
-        let mut endless = Box::pin(chunks(tasks.clone(), CancellationToken::new(), STALL_TIMEOUT, |out| {
+        let mut endless = Box::pin(chunks(&tasks, CancellationToken::new(), pending(), STALL_TIMEOUT, |out| {
             loop {
                 out.write_all(&[0; 1000])?;
             }
@@ -155,11 +182,12 @@ mod tests {
     #[tokio::test]
     async fn chunks_with_stalled_receiver_release_the_writer_and_fail() {
         let tasks = TaskTracker::new();
-        let mut sent = Box::pin(chunks(tasks.clone(), CancellationToken::new(), Duration::from_millis(10), |out| {
-            loop {
-                out.write_all(&[0; 1000])?;
-            }
-        }));
+        let mut sent =
+            Box::pin(chunks(&tasks, CancellationToken::new(), pending(), Duration::from_millis(10), |out| {
+                loop {
+                    out.write_all(&[0; 1000])?;
+                }
+            }));
         sent.next().await.unwrap().unwrap();
 
         tasks.close();
@@ -174,7 +202,7 @@ mod tests {
         let stopping = CancellationToken::new();
         stopping.cancel();
         let sent: io::Result<Vec<Bytes>> =
-            chunks(TaskTracker::new(), stopping, STALL_TIMEOUT, written).try_collect().await;
+            chunks(&TaskTracker::new(), stopping, pending(), STALL_TIMEOUT, written).try_collect().await;
         assert_eq!(sent.expect_err("the node is stopping").to_string(), "the node is stopping");
     }
 
@@ -182,7 +210,7 @@ mod tests {
     async fn unread_chunks_do_not_block_shutdown() {
         let tasks = TaskTracker::new();
         let stopping = CancellationToken::new();
-        let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), STALL_TIMEOUT, |out| {
+        let mut sent = Box::pin(chunks(&tasks, stopping.clone(), pending(), STALL_TIMEOUT, |out| {
             (0..2 * BUFFERED_CHUNKS * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
         }));
         sent.next().await.unwrap().unwrap();

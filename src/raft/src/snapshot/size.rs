@@ -61,7 +61,13 @@ impl SnapshotManager {
             return Ok(last.bytes);
         }
         let started_at = Instant::now();
-        let bytes = self.pin_rows().encoded_size().await?;
+        let bytes = loop {
+            let rows = self.pin_rows();
+            let measured = rows.encoded_size().await;
+            if measured.is_ok() || !rows.is_revoked() {
+                break measured?;
+            }
+        };
         *last = Some(Measurement { bytes, stored_bytes, at: Instant::now(), duration: started_at.elapsed() });
         Ok(bytes)
     }

@@ -306,7 +306,9 @@ impl ApplyWorker {
         current.applied.write_to(&mut batch);
         self.stop_on_error(current.store.write(batch))?;
         current.finish_cache.update(&changes);
-        self.replica.record_deleted_jobs(changes.dropped_jobs.iter().copied());
+        if !changes.dropped_jobs.is_empty() {
+            self.replica.record_deleted_jobs(changes.dropped_jobs.iter().copied(), current.store.write_position());
+        }
         Ok(())
     }
 

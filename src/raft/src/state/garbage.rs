@@ -12,7 +12,7 @@ use crate::{
         job_deletion::prefix,
         rows::{FAMILIES, KINDS, RowOwnership},
     },
-    storage::{ColumnFamilySpec, KeyRange, StorageError, Store, key::KeyDecoder},
+    storage::{ColumnFamilySpec, KeyRange, StorageError, Store, WritePosition, key::KeyDecoder},
 };
 
 /// A run of at least this many jobs is always measured. Shorter runs are sampled.
@@ -23,7 +23,11 @@ const COMPACTION_BYTES_MIN: u64 = 256 << 10;
 
 /// The IDs of deleted jobs, as runs of consecutive IDs.
 #[derive(Debug, Default)]
-pub struct DeletedJobs(Vec<Range<u64>>);
+pub struct DeletedJobs {
+    runs: Vec<Range<u64>>,
+    /// The position of the last deletion. A view that was pinned since then sees none of these jobs.
+    pub written_at: WritePosition,
+}
 
 /// The deleted rows that are still in files, by family and kind.
 #[derive(Debug, Default)]
@@ -38,14 +42,14 @@ struct GarbageSpan {
 
 impl DeletedJobs {
     pub fn add(&mut self, job: JobId) {
-        match self.0.last_mut() {
+        match self.runs.last_mut() {
             Some(run) if run.end == job.0 => run.end += 1,
-            _ => self.0.push(job.0..job.0 + 1),
+            _ => self.runs.push(job.0..job.0 + 1),
         }
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.runs.is_empty()
     }
 
     /// Finds the runs without rows of a kind that begin with the first ID, or with one of `file_starts`.
@@ -64,15 +68,15 @@ impl DeletedJobs {
             })?;
             runs.extend(Some(start..end).filter(|run| !run.is_empty()));
         }
-        Ok(Self(runs))
+        Ok(Self { runs, ..Self::default() })
     }
 
     fn span(&self) -> Option<Range<u64>> {
-        self.0.iter().cloned().reduce(|span, run| union(&span, &run))
+        self.runs.iter().cloned().reduce(|span, run| union(&span, &run))
     }
 
     fn file_bytes(&self, store: &Store, family: ColumnFamilySpec, kind: u8) -> u64 {
-        let (long, short): (Vec<_>, Vec<_>) = self.0.iter().partition(|run| run.end - run.start >= LONG_RUN_JOBS);
+        let (long, short): (Vec<_>, Vec<_>) = self.runs.iter().partition(|run| run.end - run.start >= LONG_RUN_JOBS);
         let stride = short.len().div_ceil(SAMPLES_MAX).max(1);
         let long: Vec<KeyRange> = long.into_iter().map(|run| keys(kind, run)).collect();
         let samples: Vec<KeyRange> = short.into_iter().step_by(stride).map(|run| keys(kind, run)).collect();

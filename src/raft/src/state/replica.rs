@@ -48,7 +48,7 @@ use crate::{
         spec_cache::SpecCache,
         view::ReadCounters,
     },
-    storage::{Batch, StorageError, Store, StoreSnapshot},
+    storage::{Batch, StorageError, Store, StoreSnapshot, WritePosition},
     types::{LogId, Membership, SnapshotMeta, StoredMembership},
 };
 
@@ -221,6 +221,8 @@ pub struct ReadGuard<'a> {
     rows: OnceCell<Arc<PinnedRows>>,
     /// Counts the rows that are read after the lock is released.
     pub(super) counters: Option<&'a Arc<ReadCounters>>,
+    /// Whether reads of the rows are aborted once the disk needs the space that they pin.
+    pub(super) is_revocable: bool,
 }
 
 impl Replica {
@@ -264,7 +266,13 @@ impl Replica {
 
     /// The current state, under the read lock.
     pub fn read(&self) -> ReadGuard<'_> {
-        ReadGuard { current: self.current(), fatal_error: &self.fatal_error, rows: OnceCell::new(), counters: None }
+        ReadGuard {
+            current: self.current(),
+            fatal_error: &self.fatal_error,
+            rows: OnceCell::new(),
+            counters: None,
+            is_revocable: false,
+        }
     }
 
     /// Subscribes to changes of the last applied index.
@@ -307,10 +315,11 @@ impl Replica {
         *self.marked_rows.lock() = marked_rows;
     }
 
-    /// Records jobs whose deletion has been written to the store.
-    pub(crate) fn record_deleted_jobs(&self, jobs: impl Iterator<Item = JobId>) {
+    /// Records jobs whose deletion was written to the store at `position`.
+    pub(crate) fn record_deleted_jobs(&self, jobs: impl Iterator<Item = JobId>, position: WritePosition) {
         let mut deleted = self.deleted_jobs.lock();
         jobs.for_each(|job| deleted.add(job));
+        deleted.written_at = position;
     }
 
     pub(crate) fn take_deleted_jobs(&self) -> DeletedJobs {
@@ -431,7 +440,8 @@ impl ReadGuard<'_> {
     /// The rows at the same index. They can outlive this `ReadGuard`.
     pub fn rows(&self) -> &Arc<PinnedRows> {
         self.rows.get_or_init(|| {
-            let rows = PinnedRows::new(self.current.store.pin(), self.fatal_error.clone());
+            let mut rows = PinnedRows::new(self.current.store.pin(), self.fatal_error.clone());
+            rows.is_revocable = self.is_revocable;
             Arc::new(rows.counted_in(self.counters.cloned()))
         })
     }

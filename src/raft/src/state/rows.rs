@@ -40,7 +40,7 @@ use crate::{
         view::ReadCounters,
     },
     storage::{
-        Batch, ColumnFamilySpec, StorageError, Store, StoreSnapshot,
+        Batch, ColumnFamilySpec, PinRevoked, StorageError, Store, StoreSnapshot,
         key::{KeyDecoder, KeyEncoder, prefix_upper_bound},
     },
 };
@@ -74,6 +74,8 @@ pub struct PinnedRows {
     fatal_error: FatalErrorSlot,
     counters: Option<Arc<ReadCounters>>,
     loaded_bytes: AtomicU64,
+    /// Whether a read unwinds with [`PinRevoked`] once the view is revoked.
+    pub(super) is_revocable: bool,
 }
 
 /// Measures the bytes that one page, or one of its sources, has loaded from [`PinnedRows`].
@@ -107,7 +109,7 @@ fn unwind_on_error<T>(result: Result<T, StorageError>) -> T {
 
 impl PinnedRows {
     pub fn new(pinned: StoreSnapshot, fatal_error: FatalErrorSlot) -> Self {
-        Self { pinned, fatal_error, counters: None, loaded_bytes: AtomicU64::new(0) }
+        Self { pinned, fatal_error, counters: None, loaded_bytes: AtomicU64::new(0), is_revocable: false }
     }
 
     pub(crate) fn counted_in(self, counters: Option<Arc<ReadCounters>>) -> Self {
@@ -142,6 +144,10 @@ impl PinnedRows {
 
     /// Every read of a row passes through here.
     fn charge_row(&self, bytes: usize) {
+        if self.is_revocable && self.pinned.is_revoked() {
+            tracing::warn!(cause = %PinRevoked, "aborting a read");
+            resume_unwind(Box::new(PinRevoked));
+        }
         self.loaded_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
 
         let work = read_budget::ROW + bytes as u64 / read_budget::BYTES_PER_UNIT;

@@ -75,7 +75,7 @@ impl StateView {
     }
 
     /// Aborts a read if it passes [`read_budget::LIMIT`], or if `authorize` rejects the state that it would see. In that
-    /// case, the read unwinds with the error.
+    /// case, the read unwinds with the error. A read of revoked rows unwinds with [`crate::PinRevoked`].
     #[must_use]
     pub fn guarded<E: Any + Send>(self, authorize: impl Fn(&State) -> Result<(), E> + Send + Sync + 'static) -> Self {
         let authorizer: Authorizer = Box::new(move |state| authorize(state).map_err(|error| Box::new(error) as _));
@@ -132,6 +132,7 @@ impl StateView {
             resume_unwind(rejection);
         }
         guard.counters = self.is_counted.then_some(&self.replica.read_counters);
+        guard.is_revocable = self.authorizer.is_some();
         guard
     }
 }

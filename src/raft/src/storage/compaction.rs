@@ -16,22 +16,7 @@ use super::{
 
 pub type KeyRange = Range<Vec<u8>>;
 
-/// A position in the sequence of a store's writes.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct WritePosition(u64);
-
 impl Store {
-    pub fn write_position(&self) -> WritePosition {
-        WritePosition(self.db().latest_sequence_number())
-    }
-
-    /// Whether a pinned view predates `position`. Such a view keeps the rows that were deleted in between.
-    pub fn has_pin_before(&self, position: WritePosition) -> bool {
-        let oldest = self.db().property_int_value("rocksdb.oldest-snapshot-sequence").ok().flatten();
-        // RocksDB reports 0 if there is no pinned view.
-        oldest.is_some_and(|oldest| oldest != 0 && oldest < position.0)
-    }
-
     /// The space that these ranges take in files, including deleted rows. Each range is rounded to whole blocks.
     pub fn file_bytes_in(&self, family: ColumnFamilySpec, ranges: &[KeyRange]) -> u64 {
         let ranges: Vec<_> = ranges.iter().map(|keys| rocksdb::Range::new(&keys.start, &keys.end)).collect();

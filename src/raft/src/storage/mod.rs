@@ -35,12 +35,13 @@ mod journal;
 pub mod key;
 mod options;
 mod permissions;
+mod pins;
 mod reserve;
 mod snapshot;
 mod store;
 
 pub use bulk_load::BulkLoader;
-pub use compaction::{KeyRange, WritePosition};
+pub use compaction::KeyRange;
 pub use data_dir::{AppliedIndexReader, DataDir, StoreGeneration, Stores};
 pub use error::StorageError;
 #[cfg(test)]
@@ -49,6 +50,7 @@ pub use identity::{ClusterId, DiskId, DiskIdentity};
 #[cfg(test)]
 pub use journal::damage;
 pub use journal::{Frame, Journal, MetadataKey};
+pub use pins::{PinRevoked, WritePosition};
 pub use reserve::{DiskReserve, SMALLEST_DISK_BYTES};
 pub use snapshot::StoreSnapshot;
 pub use store::{Batch, ColumnFamilySpec, Store, StoreUsage};

@@ -7,6 +7,7 @@ use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions, Snapshot};
 use super::{
     error::StorageError,
     key::prefix_upper_bound,
+    pins::{PinRevoked, WritePosition},
     store::{ColumnFamilySpec, Store},
 };
 
@@ -28,19 +29,31 @@ pub struct StoreSnapshot {
     // into.
     snapshot: Snapshot<'static>,
     store: Arc<Store>,
+    pinned_at: WritePosition,
 }
 
 impl StoreSnapshot {
     pub(super) fn new(store: Arc<Store>) -> Self {
+        let pinned_at = store.write_position();
         let snapshot = store.db().snapshot();
         // SAFETY: the snapshot borrows the `DB` inside the `Arc`, whose address never changes and which this value
         // keeps alive; `snapshot` is never handed out and drops before `store`.
         let snapshot = unsafe { std::mem::transmute::<Snapshot<'_>, Snapshot<'static>>(snapshot) };
-        Self { snapshot, store }
+        Self { snapshot, store, pinned_at }
     }
 
     pub fn store(&self) -> &Arc<Store> {
         &self.store
+    }
+
+    /// Whether the store needs the space of deleted rows that this view keeps. The reader should then drop it.
+    pub fn is_revoked(&self) -> bool {
+        self.store.is_pin_revoked(self.pinned_at)
+    }
+
+    /// Waits until [`Self::is_revoked`], without keeping the view.
+    pub fn revoked(&self) -> impl Future<Output = PinRevoked> + use<> {
+        Arc::clone(&self.store).pin_revoked(self.pinned_at)
     }
 
     pub fn get(&self, family: ColumnFamilySpec, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {

@@ -19,6 +19,7 @@ use super::{
     error::StorageError,
     file_id::{FileId, verify_exists},
     options::{family_options, options},
+    pins::Revocations,
     reserve::DiskReserve,
     snapshot::{self, StoreSnapshot},
 };
@@ -60,6 +61,7 @@ pub struct Store {
     pub(super) reserve: DiskReserve,
     /// The families in which RocksDB starts no automatic compaction. See [`Store::limit_compactions`].
     pub(super) paused: Mutex<BTreeSet<ColumnFamilySpec>>,
+    pub(super) revocations: Revocations,
     // Declared after `db`: fields drop in this order, and the files may be removed only once the database is closed.
     superseded: RemoveOnDrop,
 }
@@ -156,7 +158,17 @@ impl Store {
             .map_err(|error| StorageError::from_rocksdb(path, &error))?;
         let superseded = RemoveOnDrop { path: path.to_path_buf(), set: AtomicBool::new(false) };
         let directory = FileId::from_path(path).map_err(|error| StorageError::from_io(path, &error))?;
-        Ok(Self { db, options, path: path.to_path_buf(), directory, families, reserve, paused, superseded })
+        Ok(Self {
+            db,
+            options,
+            path: path.to_path_buf(),
+            directory,
+            families,
+            reserve,
+            paused,
+            revocations: Revocations::default(),
+            superseded,
+        })
     }
 
     /// Opens some families of an existing store read-only, without changing any file or locking out other processes.
@@ -186,6 +198,7 @@ impl Store {
             families,
             reserve,
             paused: Mutex::default(),
+            revocations: Revocations::default(),
             superseded,
         })
     }

@@ -19,6 +19,7 @@ mod nemesis;
 mod old_levels;
 mod output_evacuation;
 mod permits;
+mod pins;
 mod recoveries;
 mod restores;
 mod snapshots;

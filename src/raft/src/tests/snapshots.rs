@@ -215,7 +215,7 @@ async fn log_is_retained_for_snapshot_receiver() {
 }
 
 /// Submits one job with a body of `bytes`.
-fn bulky(bytes: usize) -> CommandRequest {
+pub fn bulky(bytes: usize) -> CommandRequest {
     let op = OpSpec::new("print", Payload::Text("b".repeat(bytes).into()));
     request(Command::Submit { jobs: vec![Ok(Arc::new(Spec::of_ops(vec![op])))], atomic: false })
 }
@@ -288,7 +288,7 @@ async fn compaction_on_low_disk_does_not_wait_for_next_hash_mark() {
     replica.set_rows_at_mark(Some(crate::state::replica::MarkedRows { index, rows: Arc::new(replica.store().pin()) }));
 
     leader.propose(tick(), test_deadline()).await.unwrap();
-    replica.record_deleted_jobs(std::iter::once(JobId(1)));
+    replica.record_deleted_jobs(std::iter::once(JobId(1)), replica.store().write_position());
 
     wait_until("the rows at the mark are released", async || replica.rows_at_mark().is_none()).await;
     cluster.shutdown().await;

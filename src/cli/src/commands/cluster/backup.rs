@@ -14,7 +14,7 @@ use futures::TryStreamExt;
 use jiff::Timestamp;
 use raftq_api::{
     ErrorBody, RestoreResponse,
-    endpoints::{Backup, ConfirmBackup, Endpoint, Restore, RestoreQuery, ShowDrain, ShowStats},
+    endpoints::{Backup, BackupQuery, ConfirmBackup, Endpoint, Restore, RestoreQuery, ShowDrain, ShowStats},
 };
 use raftq_client::{Client, ClientError, Download, TIMEOUT_DEFAULT};
 use raftq_common::clock::Clock;
@@ -41,6 +41,8 @@ const RESTORE_TIMEOUT: Duration = Duration::from_hours(6);
 const LEADERLESS_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of times that a download to a file restarts after a connection failure.
 const RESTARTS_MAX: usize = 2;
+/// How long a node has to explain why a download broke off.
+const CAUSE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHUNK_BYTES: usize = 1 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -294,12 +296,26 @@ async fn receive(
     unwritable: impl Fn() -> String,
 ) -> Result<(), CliError> {
     let bar = context.output.progress(download.length, "receiving");
-    while let Some(chunk) = download.next().await? {
+    loop {
+        let chunk = match download.next().await {
+            Ok(Some(chunk)) => chunk,
+            Ok(None) => break,
+            Err(error) => return Err(ask_for_cause(context, download).await.unwrap_or(error).into()),
+        };
         into.write_all(&chunk).with_context(&unwritable)?;
         bar.inc(chunk.len() as u64);
     }
     bar.finish_and_clear();
     Ok(())
+}
+
+/// Returns the node's error if it has ended this download on purpose. It gives that error at once, so any new backup
+/// that it starts instead is abandoned.
+async fn ask_for_cause(context: &CliContext, broken: Download) -> Option<ClientError> {
+    let index = broken.index.rsplit_once('.')?.1.parse().ok()?;
+    let call = context.client.endpoint(Backup).query(&BackupQuery { retry_of: Some(index) });
+    let error = call.deadline(Instant::now() + CAUSE_TIMEOUT).download().await.err()?;
+    matches!(&error, ClientError::Refused(refusal) if refusal.code == ErrorCode::NoSpace).then_some(error)
 }
 
 /// Fails if the cluster has no leader by the deadline. Writing the backup may take an hour, but a missing leader is

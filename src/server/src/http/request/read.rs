@@ -3,7 +3,7 @@
 use std::{any::Any, sync::Arc, time::Duration};
 
 use raftq_core::{State, query::read_budget::LimitExceeded};
-use raftq_raft::{Consistency, ReadAbandoned, StateView};
+use raftq_raft::{Consistency, PinRevoked, ReadAbandoned, StateView};
 use raftq_types::error_code::ErrorCode;
 use tokio::time::Instant;
 
@@ -108,6 +108,9 @@ pub fn abort_error(payload: Box<dyn Any + Send>) -> Result<ApiError, Box<dyn Any
             ErrorCode::TooLarge,
             "this read would delay writes for too long; select fewer jobs or fields",
         ));
+    }
+    if payload.is::<PinRevoked>() {
+        return Ok(ApiError::new(ErrorCode::NoSpace, format!("cannot complete the read: {PinRevoked}; retry it")));
     }
     if payload.is::<ReadAbandoned>() {
         return Ok(abandoned_error());

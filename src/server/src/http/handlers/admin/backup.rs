@@ -12,9 +12,9 @@ use axum::{
 use futures::TryStreamExt;
 use raftq_api::{
     BackupView, ConfirmBackupResponse, Nothing, RestoreResponse,
-    endpoints::{Endpoint, Restore, RestoreQuery},
+    endpoints::{BackupQuery, Endpoint, Restore, RestoreQuery},
 };
-use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
+use raftq_raft::{Backup, BackupError, BackupSummary, PinRevoked, RestoreError, RestoreOptions, RestoreOutcome};
 use raftq_types::{
     error_code::ErrorCode,
     ids::{JobId, WallMs},
@@ -39,7 +39,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Streams a snapshot of this node at the requested read consistency. The request's deadline applies only to the read,
 /// so sending the file can take longer.
-pub async fn backup(call: ApiRequest) -> Result<Response, ApiError> {
+pub async fn backup(QueryParams(params): QueryParams<BackupQuery>, call: ApiRequest) -> Result<Response, ApiError> {
+    if params.retry_of.is_some_and(|index| call.http.node.was_backup_revoked(index)) {
+        return Err(backup_error(&call, PinRevoked.into()));
+    }
+
     let context = &call.context;
     // A client sets a long timeout to allow for reading the state, but should still learn quickly that there is no
     // leader.
@@ -66,6 +70,7 @@ fn backup_error(call: &ApiRequest, error: BackupError) -> ApiError {
     match error {
         BackupError::Read(error) => call.http.read_error(error),
         BackupError::Busy => ApiError::new(ErrorCode::Busy, error.to_string()),
+        BackupError::Revoked(_) => ApiError::new(ErrorCode::NoSpace, error.to_string()),
         BackupError::Io(error) => {
             tracing::error!(%error, "cannot send a backup");
             ApiError::internal()
