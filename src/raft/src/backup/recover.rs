@@ -103,7 +103,7 @@ pub enum RecoverError {
 impl NodeCore {
     /// Replaces a cluster that has lost its majority with a new one, whose only member is this node.
     pub(crate) async fn recover(self: &Arc<Self>, options: RecoverOptions) -> Result<RecoveryOutcome, RecoverError> {
-        let _changing = self.lock_membership().await?;
+        let _changing = self.lock_membership().await.map_err(RestoreError::from)?;
         let silent = self.ensure_quorum_lost().await?;
         if !options.accept_data_loss {
             return Err(RecoverError::Unconfirmed { survivor: self.options.id, silent });

@@ -38,10 +38,7 @@ use raftq_types::{
     access::{Token, TokenValidity},
     ids::{JobId, LeaseId, WallMs},
 };
-use tokio::{
-    sync::MutexGuard,
-    time::{Instant, timeout},
-};
+use tokio::time::{Instant, timeout};
 
 use crate::{
     backup::{
@@ -75,7 +72,7 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a restore waits for a leader. The cluster exists by then, or will once more of its members are up, and no
 /// longer depends on this call.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long to wait for another membership change, such as the formation that follows the start of `raftq node`.
+/// How long to wait for the entries in flight.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Raft accepts snapshots only from a leader. The founding snapshot has none, so it uses up a term under an id that no
 /// node has. On a pristine node, that is the first term.
@@ -308,10 +305,6 @@ impl NodeCore {
         let state = guard.state();
         let is_unused = state.counters().last_job == JobId(0) && state.schedules().all().is_empty();
         if is_unused { Ok(()) } else { Err(RestoreError::InUse) }
-    }
-
-    pub(crate) async fn lock_membership(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
-        timeout(BUSY_TIMEOUT, self.membership_change.lock()).await.map_err(|_| MembershipError::Busy.into())
     }
 
     /// Describes a new cluster that replaces this node's current one, and has this node as its only member.

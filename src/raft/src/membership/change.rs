@@ -17,7 +17,10 @@ use openraft::{
     errors::{ChangeMembershipError, ClientWriteError, RaftError},
     raft::ClientWriteResponse,
 };
-use tokio::time::{Instant, timeout_at};
+use tokio::{
+    sync::MutexGuard,
+    time::{Instant, timeout, timeout_at},
+};
 
 use crate::{
     membership::error::{MembershipError, MembershipResult},
@@ -40,6 +43,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The timeout for the single entry that adds a learner or changes an address. Without a majority, the entry never
 /// commits.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a change waits for the previous one. The leader needs less time to finish an interrupted change.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// A learner can be promoted once it completes a catch-up round within this time. As a voter, it then delays commits by
 /// no more than this.
 const CATCH_UP_ROUND_MAX: Duration = Duration::from_secs(1);
@@ -53,9 +58,14 @@ pub(crate) enum Replacements {
 }
 
 impl NodeCore {
+    /// Excludes other changes. The node's own checks hold the lock too, so a request waits for it.
+    pub(crate) async fn lock_membership(&self) -> MembershipResult<MutexGuard<'_, ()>> {
+        timeout(LOCK_TIMEOUT, self.membership_change.lock()).await.map_err(|_| MembershipError::Busy)
+    }
+
     /// Bootstraps the cluster from the initial members, all of which must be reachable and pristine.
     pub async fn bootstrap(self: &Arc<Self>, if_open: InsecurePolicy) -> MembershipResult<ClusterId> {
-        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.lock_membership().await?;
         if self.is_bootstrapped() {
             return Err(MembershipError::AlreadyFormed);
         }
@@ -111,7 +121,7 @@ impl NodeCore {
     /// Adds a new node as a learner, which gets the log but does not vote. If `id` is given, the node must have that
     /// id.
     pub async fn add_member(self: &Arc<Self>, id: Option<u64>, peer: &str) -> MembershipResult<u64> {
-        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.lock_membership().await?;
         self.ensure_leader()?;
         self.finish_previous_change().await?;
         self.add_learner(id, peer).await
@@ -119,7 +129,7 @@ impl NodeCore {
 
     /// Makes a learner a voter once it has caught up.
     pub async fn promote_learner(self: &Arc<Self>, id: u64, deadline: Instant) -> MembershipResult<()> {
-        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.lock_membership().await?;
         self.require_member(id)?;
         self.finish_previous_change().await?;
         let mut voters = self.voters();
@@ -144,7 +154,7 @@ impl NodeCore {
     /// Removes a member and notifies it. To remove itself, the leader transfers leadership and leaves the removal to
     /// the new leader. Returns a warning for the operator if output is left behind on the member.
     pub async fn remove_member(self: &Arc<Self>, id: u64, deadline: Instant) -> MembershipResult<Option<String>> {
-        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.lock_membership().await?;
         let member = self.require_member(id)?;
         self.finish_previous_change().await?;
         self.check_removable(id).await?;
@@ -175,7 +185,7 @@ impl NodeCore {
         peer: &str,
         deadline: Instant,
     ) -> MembershipResult<(u64, Option<String>)> {
-        let _changing = self.membership_change.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.lock_membership().await?;
         self.ensure_leader()?;
         self.finish_previous_change().await?;
         if id.is_some_and(|id| self.is_id_retired(old) && self.voters().contains(&id)) {

@@ -346,6 +346,21 @@ async fn replace_retried_after_interruption_completes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn change_waits_for_the_leaders_own_check() {
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
+    let leader = cluster.leader().await;
+    let peer = cluster.join(2).await.peer_address();
+
+    let check = leader.core().membership_change.lock().await;
+    let mut change = Box::pin(leader.add_member(None, &peer));
+    assert_eq!(change.as_mut().now_or_never(), None);
+    drop(check);
+
+    assert_eq!(change.await, Ok(2));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_leader_defers_next_change_to_successor() {
     let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let old = cluster.leader().await;
