@@ -322,12 +322,13 @@ tests:
         eval_time: 12m
         exp_samples: []
 
-  - name: a suspected GPU, and an overload only if it lasts
+  - name: a suspected GPU, and an overload or a shortage of memory only if it lasts
     interval: 1m
     input_series:
       - { series: 'raftq_has_leader{instance="a"}', values: "1x30" }
       - { series: 'raftq_gpu_suspected{instance="a",worker="gpu-1",gpu="3"}', values: "1x30" }
       - { series: 'raftq_overload_rejections_total{instance="a"}', values: "0 0 50x13 100+50x15" }
+      - { series: 'raftq_request_memory_shortages_total{instance="a"}', values: "0 0 50x13 100+50x15" }
     promql_expr_test:
       - expr: count by (alertname) (max_over_time(ALERTS{alertstate="firing"}[15m]))
         eval_time: 15m
@@ -338,6 +339,7 @@ tests:
         exp_samples:
           - { labels: '{alertname="RaftqGpuSuspected"}', value: 1 }
           - { labels: '{alertname="RaftqOverloaded"}', value: 1 }
+          - { labels: '{alertname="RaftqRequestMemoryShort"}', value: 1 }
 
   - name: a health problem is reported by its level, unless it is brief or deliberate
     interval: 1m

@@ -247,6 +247,14 @@ groups:
           summary: The leader is overloaded and rejects some submissions.
           help: "operations/monitoring.md#what-to-watch"
 
+      - alert: RaftqRequestMemoryShort
+        expr: rate(raftq_request_memory_shortages_total[3m]) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has too little memory for its requests, so large ones wait or are rejected."
+          help: "operations/monitoring.md#what-to-watch"
+
       - alert: RaftqJobsFail
         # One for nine that succeed.
         expr: >-

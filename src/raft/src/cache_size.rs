@@ -4,14 +4,16 @@
 
 use std::sync::LazyLock;
 
-const TOTAL_MIB: usize = 256;
+use crate::memory::NodeMemory;
+
 /// A soak test lowers the bound, so that the caches fill early and any later growth is a leak.
 const TEST_VARIABLE: &str = "RAFTQ_TEST_CACHE_MB";
 const TEST_MIB_MIN: usize = 16;
 
 static TOTAL_BYTES: LazyLock<usize> = LazyLock::new(|| {
     let requested = std::env::var(TEST_VARIABLE).ok().and_then(|text| text.parse::<usize>().ok());
-    requested.map_or(TOTAL_MIB, |mib| mib.clamp(TEST_MIB_MIN, TOTAL_MIB)) << 20
+    let share = NodeMemory::current().cache_bytes();
+    requested.map_or(share, |mib| mib.clamp(TEST_MIB_MIN, share >> 20) << 20)
 });
 
 /// The rows that the store has not flushed, in all families.

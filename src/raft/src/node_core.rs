@@ -39,7 +39,7 @@ use crate::{
     options::NodeOptions,
     proposal::{
         admission::{DiskState, FreeSpace, admit},
-        handle::{self, CommittedResponse, Companion, ProposalSender, ProposalStats, ProposeError},
+        handle::{self, CommittedResponse, Companion, ProposalExtras, ProposalSender, ProposalStats, ProposeError},
         renewal::reject_for_lack_of_space,
         window::EntryWindow,
     },
@@ -118,6 +118,7 @@ pub struct NodeCore {
     // Leader state. Information about members comes from their latest responses.
     /// The proposer's queue. Set when the proposer is created.
     pub proposals: OnceLock<ProposalSender>,
+    pub request_budget: Arc<crate::RequestBudget>,
     pub in_flight: EntryWindow,
     pub followers: Arc<FollowerLinks>,
     pub log_ends: LogEnds,
@@ -263,7 +264,7 @@ impl NodeCore {
         request: CommandRequest,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        self.propose_with(request, Vec::new(), deadline)
+        self.propose_with(request, ProposalExtras::default(), deadline)
     }
 
     pub fn prepare_companion(
@@ -282,17 +283,17 @@ impl NodeCore {
     pub fn propose_with(
         self: &Arc<Self>,
         request: CommandRequest,
-        companions: Vec<Companion>,
+        extras: ProposalExtras,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         if self.is_serving() {
-            return Either::Left(self.enqueue_proposal(request, companions, deadline));
+            return Either::Left(self.enqueue_proposal(request, extras, deadline));
         }
 
         let core = Arc::clone(self);
         let delayed = async move {
             core.wait_until_serving(deadline).await.map_err(|_| ProposeError::NotLeader { leader: None })?;
-            core.enqueue_proposal(request, companions, deadline).await
+            core.enqueue_proposal(request, extras, deadline).await
         };
         Either::Right(delayed.boxed())
     }
@@ -300,7 +301,7 @@ impl NodeCore {
     fn enqueue_proposal(
         &self,
         mut request: CommandRequest,
-        companions: Vec<Companion>,
+        extras: ProposalExtras,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         let proposals = match self.prepare_proposal(&request) {
@@ -318,7 +319,7 @@ impl NodeCore {
         } else if sets_pool_timeout(&request.command) {
             Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed())
         } else {
-            Either::Right(proposals.propose(request, companions, deadline))
+            Either::Right(proposals.propose(request, extras, deadline))
         })
     }
 

@@ -12,5 +12,6 @@ mod outages;
 mod overload;
 mod panic_recovery;
 mod power;
+mod request_flood;
 mod restarts;
 mod slow_disks;

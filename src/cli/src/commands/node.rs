@@ -43,6 +43,9 @@ pub struct NodeArgs {
     /// Directory for the node's data [default: from the configuration file, otherwise a per-user data directory]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
+    /// Memory that the node can use, in MiB [default: the limit of its cgroup, otherwise the machine's memory]
+    #[arg(long, value_name = "MB")]
+    memory_mb: Option<u64>,
     /// Listen address for clients [default: this node's member entry in the configuration file]
     #[arg(help_heading = "Network", long, value_name = "HOST:PORT")]
     api: Option<String>,
@@ -236,6 +239,7 @@ impl NodeArgs {
             advertise_api: self.advertise_api,
             advertise_peer: self.advertise_peer,
             scratch_dir: self.scratch_dir,
+            memory_mb: self.memory_mb,
             shell: self.shell,
             names: self.names,
             pool: self.pool.into(),

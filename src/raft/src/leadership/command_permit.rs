@@ -21,7 +21,7 @@ use crate::{
     membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     options::KILL_BUDGET_MS,
-    proposal::handle::{CommittedResponse, ProposalSender, ProposeError},
+    proposal::handle::{CommittedResponse, ProposalExtras, ProposalSender, ProposeError},
     types::ChangeMembers,
 };
 
@@ -114,7 +114,7 @@ impl NodeCore {
             // or the term ends.
             let proposing = tokio::spawn(async move {
                 let _terms = terms;
-                proposals.propose(request, Vec::new(), Instant::now() + DECISION_TIMEOUT).await
+                proposals.propose(request, ProposalExtras::default(), Instant::now() + DECISION_TIMEOUT).await
             });
             timeout_at(deadline, proposing).await.ok().and_then(Result::ok).unwrap_or(Err(ProposeError::OutcomeUnknown))
         }

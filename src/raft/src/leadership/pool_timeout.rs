@@ -6,6 +6,7 @@ use raftq_core::rows::has_initial_settings;
 use raftq_types::command::{Command, CommandRequest, PolicyChange};
 use tokio::time::{Instant, sleep};
 
+use crate::proposal::handle::ProposalExtras;
 use crate::{leadership::command_permit::DECISION_TIMEOUT, node_core::NodeCore};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -35,7 +36,7 @@ impl NodeCore {
         let timeout_ms = self.options.raft.timers.pool_timeout_min_ms();
         let command = Command::Policy(PolicyChange { pool_timeout_ms: Some(timeout_ms), ..PolicyChange::default() });
         let request = CommandRequest { principal: "raftq".into(), key: None, command };
-        match proposals.propose(request, Vec::new(), Instant::now() + DECISION_TIMEOUT).await {
+        match proposals.propose(request, ProposalExtras::default(), Instant::now() + DECISION_TIMEOUT).await {
             Ok(_) => {
                 tracing::warn!(timeout_ms, "raised pool_timeout_ms to the minimum for this node's election timeout");
             }

@@ -205,6 +205,7 @@ impl NodeCore {
             remarks.extend(self.timer_mismatch_warning());
             remarks.extend(self.loopback_warnings());
             remarks.extend(self.low_inode_warnings());
+            remarks.extend(self.memory_warnings().await);
         }
 
         let known = std::mem::replace(&mut self.peer_identities.lock().remarks, remarks.clone());

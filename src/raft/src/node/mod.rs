@@ -43,6 +43,7 @@ use crate::{
     log::store::LogWriter,
     maintenance::{MaintenanceTask, compaction::CompactionTask, data_dir_check},
     membership::{admin_tickets::AdminTickets, snapshot_space::SnapshotTransfers, stop_requests::StopRequests},
+    memory::{NodeMemory, budget::RequestBudget},
     node_core::{CompactionSignals, NodeCore, Raft},
     options::NodeOptions,
     outputs::locate::ClusterOutputs,
@@ -53,6 +54,7 @@ use crate::{
         timer::PreciseTimer,
         window::EntryWindow,
     },
+    proposal::{handle::ProposalExtras, queue::ProposalQueue},
     rpc::{follower_links::FollowerLinks, pool::PeerPool},
     snapshot::{SnapshotManager, receiver::SnapshotReceiver, state_machine::StateMachine},
     state::{
@@ -249,6 +251,7 @@ impl Node {
             pre_vote_granted_ms: AtomicU64::new(0),
             deposed_term: AtomicU64::new(0),
             proposals: OnceLock::new(),
+            request_budget: RequestBudget::new(NodeMemory::current().request_bytes()),
             proposal_stats: handle::ProposalStats::default(),
             in_flight: EntryWindow::default(),
             followers,
@@ -266,7 +269,8 @@ impl Node {
     }
 
     fn start(core: Arc<NodeCore>, threads: NodeThreads, timer: PreciseTimer) -> Self {
-        let proposals = handle::ProposalSender::default();
+        let proposals =
+            handle::ProposalSender { queue: Arc::new(ProposalQueue::new(Arc::clone(&core.request_budget))) };
         let proposer = Proposer::new(Arc::clone(&core), Arc::clone(&proposals.queue), timer);
         let (read_indexes, read_index_task) = read_index::channel(Arc::clone(&core));
         let tasks = TaskTracker::new();
@@ -346,14 +350,14 @@ impl Node {
         self.core.propose(request, deadline)
     }
 
-    /// Like [`Self::propose`], but also appends the companions to the request's entry.
+    /// Like [`Self::propose`], with companions or with memory that is already reserved.
     pub fn propose_with(
         &self,
         request: CommandRequest,
-        companions: Vec<Companion>,
+        extras: ProposalExtras,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
-        self.core.propose_with(request, companions, deadline)
+        self.core.propose_with(request, extras, deadline)
     }
 
     /// Returns a companion for [`Self::propose_with`] and its response, unless the request cannot be a companion now.
@@ -375,6 +379,10 @@ impl Node {
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
         self.core.propose_or_forward(request, deadline).await
+    }
+
+    pub fn request_budget(&self) -> &Arc<RequestBudget> {
+        &self.core.request_budget
     }
 
     /// Whether another member's machine has one of these files or directories.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raftq_types::{applied::CommandResponse, codec, command::CommandRequest};
 
 use crate::{
+    memory::budget::MemoryPermit,
     proposal::{
         handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
         queue::Postponed,
@@ -22,6 +23,7 @@ pub struct Caller {
     pub(super) partial: Option<CommandResponse>,
     /// Whether the request has an idempotency key.
     pub(super) has_key: bool,
+    pub(super) memory: Arc<MemoryPermit>,
 }
 
 impl Caller {
@@ -42,9 +44,10 @@ impl Caller {
             return None;
         };
 
-        let Self { stage, responder, .. } = self;
+        let Self { stage, responder, memory, .. } = self;
         let request = Box::new(request);
-        let proposal = Proposal { request, encoded, stage, responder, companions: Vec::new(), partial: Some(response) };
+        let proposal =
+            Proposal { request, encoded, stage, responder, companions: Vec::new(), partial: Some(response), memory };
         Some(Postponed { proposal, has_begun })
     }
 

@@ -26,11 +26,12 @@ use raftq_types::{
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, oneshot},
+    sync::oneshot,
     time::{Instant, timeout_at},
 };
 
 use crate::{
+    memory::budget::{MemoryClass, MemoryPermit, RequestBudget, SMALL_BYTES_MAX},
     proposal::{
         admission::{Lane, inner_command},
         caller::Caller,
@@ -41,8 +42,8 @@ use crate::{
     status::KnownLeader,
 };
 
-/// The limit on the encoded size of each lane's unanswered requests. Further requests are rejected as busy.
-const WAITING_KIB_MAX: usize = 128 << 10;
+/// The memory of a waiting request, apart from its decoded and its encoded form.
+const OVERHEAD_BYTES: usize = 1 << 10;
 /// The maximum size of an encoded request. A 16 MiB body fits, including the environments that are copied into its
 /// jobs. Every member has to read the entry, and released versions reject entries larger than 64 MiB.
 pub const REQUEST_BYTES_MAX: usize = 48 << 20;
@@ -102,6 +103,17 @@ pub struct Proposal {
     pub companions: Vec<Companion>,
     /// The response so far, if an earlier entry has postponed the request or a part of it.
     pub partial: Option<CommandResponse>,
+    /// Held until the request is applied or dropped, even if its caller has given up.
+    pub(super) memory: Arc<MemoryPermit>,
+}
+
+/// What a caller can pass along with a request.
+#[derive(Default)]
+pub struct ProposalExtras {
+    /// Requests to append to the same entry.
+    pub companions: Vec<Companion>,
+    /// The memory that the caller has reserved for a large request.
+    pub memory: Option<Arc<MemoryPermit>>,
 }
 
 /// A [`Proposal`], split into what enters the log and what is needed to respond.
@@ -123,27 +135,10 @@ pub struct PendingResponse {
     stage: Arc<ProposalStage>,
 }
 
-/// A request in the queue or in flight.
-struct PendingProposal {
-    response: PendingResponse,
-    /// Held until the outcome is known, so that requests in flight count towards the limit as well.
-    memory: OwnedSemaphorePermit,
-}
-
 /// The callers' handle on the queue of requests.
 #[derive(Clone)]
 pub struct ProposalSender {
     pub queue: Arc<ProposalQueue>,
-    control_memory: Arc<Semaphore>,
-    renewal_memory: Arc<Semaphore>,
-    submission_memory: Arc<Semaphore>,
-}
-
-impl Default for ProposalSender {
-    fn default() -> Self {
-        let memory = || Arc::new(Semaphore::new(WAITING_KIB_MAX));
-        Self { queue: Arc::default(), control_memory: memory(), renewal_memory: memory(), submission_memory: memory() }
-    }
 }
 
 impl ProposalSender {
@@ -152,14 +147,14 @@ impl ProposalSender {
     pub fn propose(
         &self,
         request: CommandRequest,
-        companions: Vec<Companion>,
+        extras: ProposalExtras,
         deadline: Instant,
     ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         let Some(encoded) = codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) else {
-            return Either::Right(self.clone().propose_large(request, deadline).boxed());
+            return Either::Right(self.clone().propose_large(request, extras.memory, deadline).boxed());
         };
 
-        Either::Left(match self.enqueue(request, encoded, companions) {
+        Either::Left(match self.enqueue(request, encoded, extras) {
             Ok(pending) => Either::Left(pending.wait_until(deadline)),
             Err(error) => Either::Right(ready(Err(error))),
         })
@@ -173,45 +168,64 @@ impl ProposalSender {
         deadline: Instant,
     ) -> Option<(Companion, impl Future<Output = Result<CommittedResponse, ProposeError>> + use<>)> {
         let encoded = codec::encode_part_within(&request, COMPANION_BYTES_MAX).filter(|_| !self.queue.has_backlog())?;
-        let memory = reserve_memory(&self.control_memory, &encoded).ok()?;
+        let memory = reserve_memory(&self.queue.budget, Lane::Control, &encoded)?;
 
-        let (proposal, response) = Proposal::new(request, encoded);
-        Some((Companion(proposal), PendingProposal { response, memory }.wait_until(deadline)))
+        let (proposal, response) = Proposal::new(request, encoded, memory);
+        Some((Companion(proposal), response.wait_until(deadline)))
     }
 
     async fn propose_large(
         self,
         request: CommandRequest,
+        memory: Option<Arc<MemoryPermit>>,
         deadline: Instant,
     ) -> Result<CommittedResponse, ProposeError> {
         let (request, encoded) = encode(request).await?;
-        self.enqueue(request, encoded, Vec::new())?.wait_until(deadline).await
+        self.enqueue(request, encoded, ProposalExtras { memory, companions: Vec::new() })?.wait_until(deadline).await
     }
 
     fn enqueue(
         &self,
         request: CommandRequest,
         encoded: Vec<u8>,
-        companions: Vec<Companion>,
-    ) -> Result<PendingProposal, ProposeError> {
-        // Each lane has its own memory, so that a flood of submissions cannot crowd out results or renewals.
+        ProposalExtras { companions, memory }: ProposalExtras,
+    ) -> Result<PendingResponse, ProposeError> {
         let lane = Lane::of(&request.command);
-        let memory = match lane {
-            Lane::Control => &self.control_memory,
-            Lane::Renewal => &self.renewal_memory,
-            Lane::Submission => &self.submission_memory,
+        let memory = match memory.filter(|memory| memory.covers(held_bytes(&encoded))) {
+            Some(memory) => Some(memory).filter(|_| lane != Lane::Control || !self.must_give_way()),
+            None => reserve_memory(&self.queue.budget, lane, &encoded),
         };
-        let memory = reserve_memory(memory, &encoded).inspect_err(|_| self.queue.push_renewal_for(&request))?;
+        let Some(memory) = memory else {
+            self.queue.push_renewal_for(&request);
+            return Err(ProposeError::Busy);
+        };
 
-        let (proposal, response) = Proposal::new(request, encoded);
+        let (proposal, response) = Proposal::new(request, encoded, memory);
         self.queue.push(lane, Proposal { companions, ..proposal })?;
-        Ok(PendingProposal { response, memory })
+        Ok(response)
+    }
+
+    /// Whether a large result must be rejected, so that memory remains for reading other results. A rejection renews
+    /// the leases of its request, which is impossible for a request that the node cannot read.
+    fn must_give_way(&self) -> bool {
+        self.queue.budget.try_reserve(MemoryClass::LargeResponse, 0).is_none() && self.queue.has_control_backlog()
     }
 }
 
-fn reserve_memory(memory: &Arc<Semaphore>, encoded: &[u8]) -> Result<OwnedSemaphorePermit, ProposeError> {
-    let kib = u32::try_from(encoded.len() / 1024).unwrap_or(u32::MAX) + 1;
-    Arc::clone(memory).try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)
+fn held_bytes(encoded: &[u8]) -> usize {
+    2 * encoded.len() + OVERHEAD_BYTES
+}
+
+fn reserve_memory(budget: &Arc<RequestBudget>, lane: Lane, encoded: &[u8]) -> Option<Arc<MemoryPermit>> {
+    let is_large = encoded.len() > SMALL_BYTES_MAX;
+    let class = match lane {
+        Lane::Submission if is_large => MemoryClass::LargeRequest,
+        Lane::Control | Lane::Renewal if is_large => MemoryClass::LargeWorker,
+        Lane::Submission => MemoryClass::SmallSubmission,
+        Lane::Control => MemoryClass::SmallControl,
+        Lane::Renewal => MemoryClass::Renewal,
+    };
+    budget.try_reserve(class, held_bytes(encoded)).map(Arc::new)
 }
 
 /// Encodes a large request on a blocking thread. Returns the request together with its encoding.
@@ -227,12 +241,11 @@ pub async fn encode(request: CommandRequest) -> Result<(CommandRequest, Vec<u8>)
     encoding.await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
 }
 
-impl PendingProposal {
+impl PendingResponse {
     /// Waits until the request is applied, or until `deadline`.
     fn wait_until(self, deadline: Instant) -> impl Future<Output = Result<CommittedResponse, ProposeError>> {
-        let Self { response: PendingResponse { receiver, stage }, memory } = self;
+        let Self { receiver, stage } = self;
         timeout_at(deadline, receiver).map(move |received| {
-            drop(memory);
             if let Ok(Ok(outcome)) = received {
                 return outcome;
             }
@@ -245,21 +258,20 @@ impl PendingProposal {
 }
 
 impl Proposal {
-    pub fn new(request: CommandRequest, encoded: Vec<u8>) -> (Self, PendingResponse) {
+    pub fn new(request: CommandRequest, encoded: Vec<u8>, memory: Arc<MemoryPermit>) -> (Self, PendingResponse) {
         let stage = Arc::new(ProposalStage::waiting());
         let (responder, receiver) = oneshot::channel();
         let response = PendingResponse { receiver, stage: Arc::clone(&stage) };
-        (
-            Self { request: Box::new(request), encoded, stage, responder, companions: Vec::new(), partial: None },
-            response,
-        )
+        let request = Box::new(request);
+        (Self { request, encoded, stage, responder, companions: Vec::new(), partial: None, memory }, response)
     }
 
     /// Returns a proposal that renews the leases of a rejected request, and for which nobody waits.
-    pub fn renewal_for(request: &CommandRequest) -> Option<Self> {
+    pub fn renewal_for(request: &CommandRequest, budget: &Arc<RequestBudget>) -> Option<Self> {
         let renewal = renewal_for(request)?;
         let encoded = codec::encode_part_within(&renewal, INLINE_ENCODE_BYTES_MAX)?;
-        Some(Self::new(renewal, encoded).0)
+        let memory = budget.charge(MemoryClass::Renewal, held_bytes(&encoded));
+        Some(Self::new(renewal, encoded, Arc::new(memory)).0)
     }
 
     /// Returns the encoded size, including the companions.
@@ -284,8 +296,8 @@ impl Proposal {
     }
 
     pub fn into_parts(self) -> ProposalParts {
-        let Self { request, encoded, stage, responder, partial, .. } = self;
+        let Self { request, encoded, stage, responder, partial, memory, .. } = self;
         let has_key = request.key.is_some();
-        ProposalParts { request, encoded, caller: Caller { stage, responder, partial, has_key } }
+        ProposalParts { request, encoded, caller: Caller { stage, responder, partial, has_key, memory } }
     }
 }

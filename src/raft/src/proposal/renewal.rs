@@ -17,7 +17,7 @@ use raftq_types::{
 };
 use tokio::time::Instant;
 
-use crate::proposal::handle::{CommittedResponse, ProposalSender, ProposeError};
+use crate::proposal::handle::{CommittedResponse, ProposalExtras, ProposalSender, ProposeError};
 
 /// Returns the request that only renews the leases of `request`, or `None` if it has no lease calls.
 pub fn renewal_for(request: &CommandRequest) -> Option<CommandRequest> {
@@ -39,11 +39,11 @@ pub async fn reject_for_lack_of_space(
 ) -> Result<CommittedResponse, ProposeError> {
     let Some(renewal) = renewal_for(&request) else { return Err(ProposeError::NoSpace) };
     // If the renewal fails, the holder's retry repeats it.
-    let renewed = proposals.propose(renewal, Vec::new(), deadline).await;
+    let renewed = proposals.propose(renewal, ProposalExtras::default(), deadline).await;
     if let Ok(CommittedResponse { answer: CommandResponse::Leases { results, .. }, .. }) = renewed {
         let calls = final_calls(lease_calls(&request.command), &results);
         if !calls.is_empty() {
-            drop(proposals.propose(with_lease_calls(&request, calls), Vec::new(), deadline).await);
+            drop(proposals.propose(with_lease_calls(&request, calls), ProposalExtras::default(), deadline).await);
         }
     }
     Err(ProposeError::NoSpace)

@@ -64,6 +64,8 @@ pub enum RpcKind {
     AdminTicket,
     /// Asks a node of any cluster from which cluster it was restored.
     Predecessor,
+    /// Requests the member's [`crate::NodeMemory`].
+    Memory,
 }
 
 /// Addresses a request. A node serves only requests for its own cluster, ID and disk.

@@ -49,6 +49,7 @@ pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeade
         RpcKind::Keyring => respond(request, |keyring| async { core.handle_keyring(envelope.from, keyring) }).await,
         RpcKind::AdminTicket => respond(request, |()| async { core.issue_admin_ticket(envelope.from) }).await,
         RpcKind::Predecessor => respond(request, |()| core.predecessor()).await,
+        RpcKind::Memory => respond(request, |()| async { Ok(crate::NodeMemory::current()) }).await,
         RpcKind::Append
         | RpcKind::Vote
         | RpcKind::PreVote

@@ -42,6 +42,7 @@ impl Config {
             crash_hint: true,
             commands: CommandSettings { user: None, users: Vec::new(), kinds: Vec::new(), same_user: false },
             output: OutputLimits::default(),
+            memory: None,
             shell: Shell::Auto,
             log: LogConfig { level: log_level.to_owned(), format: LogFormat::Text },
             without_effect: Vec::new(),

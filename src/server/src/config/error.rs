@@ -74,6 +74,8 @@ pub enum ConfigError {
     PoolSize { size: u32, most: u32 },
     #[error("{message}; correct the [pool] settings")]
     PoolResources { message: String },
+    #[error("invalid memory_mb '{mb}'; set it to at least {} (the unit is MiB)", raftq_raft::NodeMemory::MIN.0)]
+    TooLittleMemory { mb: u64 },
     #[error("invalid `shell` '{text}'; set it to auto or to the absolute path of a shell")]
     BadShell { text: String },
     #[error(

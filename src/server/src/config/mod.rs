@@ -30,7 +30,7 @@ use std::{
 
 use raftq_common::{home, net::local_users::LocalUsers, tls::TlsSettings};
 use raftq_output::OutputLimits;
-use raftq_raft::{FeatureLevel, Timers};
+use raftq_raft::{FeatureLevel, NodeMemory, Timers};
 use raftq_types::limits::{POOL_SIZE_MAX, check_queue};
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
@@ -85,6 +85,8 @@ pub struct Config {
     pub crash_hint: bool,
     /// Where the node makes its directory for files of running commands.
     pub scratch_dir: PathBuf,
+    /// `None` if the node can use all that its cgroup or its machine has.
+    pub memory: Option<NodeMemory>,
     pub shell: Shell,
     pub commands: CommandSettings,
     /// The retention limits for command output.
@@ -231,6 +233,7 @@ impl Config {
             crash_hint: raft.crash_hint.unwrap_or(true),
             scratch_dir: scratch_dir.unwrap_or_else(|| data_dir.join("scratch")),
             data_dir,
+            memory: typed.memory_mb.map(check_memory).transpose()?,
             shell: parse_shell(typed.shell)?,
             commands: typed.commands.settings()?,
             output: typed.output.limits(),
@@ -315,6 +318,10 @@ fn is_host(host: &str) -> bool {
 
 fn required<T>(value: Option<T>, key: &'static str) -> Result<T, ConfigError> {
     value.ok_or(ConfigError::Missing { key })
+}
+
+fn check_memory(mb: u64) -> Result<NodeMemory, ConfigError> {
+    if mb >= NodeMemory::MIN.0 { Ok(NodeMemory(mb)) } else { Err(ConfigError::TooLittleMemory { mb }) }
 }
 
 fn check_id(id: u64) -> Result<(), ConfigError> {

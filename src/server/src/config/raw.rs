@@ -49,6 +49,11 @@ settings! {
         ///
         /// Type: path. Default: `scratch` in `data_dir`.
         scratch_dir: PathBuf = "RAFTQ_SCRATCH_DIR",
+        /// [Memory](../operations/performance.md#memory) that the node can use. Its caches and its budget for requests
+        /// follow from this.
+        ///
+        /// Type: MiB ≥ 256. Default: the limit of the node's cgroup, or the machine's memory.
+        memory_mb: u64 = "RAFTQ_MEMORY_MB",
         /// Shell for `shell` commands. `auto` selects bash with `pipefail`, or `sh` if bash is not installed.
         ///
         /// Type: `auto` or a path. Default: `auto`.

@@ -65,7 +65,7 @@ fn load_unknown_key_reports_key_and_line() {
         "data_dir",
         "datadir",
         "node.toml, line 3: unknown field `datadir`, expected one of `id`, `data_dir`, `api`, `peer`, `advertise_api`, \
-         `advertise_peer`, `names`, `scratch_dir`, `shell`, `insecure`, `local_users`, `feature_level_max`, `leave_out_of`, `member`, `pool`, `raft`, `log`, `tls`, `commands`, `output`; correct the file",
+         `advertise_peer`, `names`, `scratch_dir`, `memory_mb`, `shell`, `insecure`, `local_users`, `feature_level_max`, `leave_out_of`, `member`, `pool`, `raft`, `log`, `tls`, `commands`, `output`; correct the file",
     );
 }
 
@@ -205,8 +205,10 @@ fn load_names_include_address_hosts() {
 }
 
 #[test]
-fn load_bad_shell_and_log_are_rejected() {
+fn load_bad_memory_shell_and_log_are_rejected() {
     let with = |overrides| parse(FILE, overrides);
+    let memory = Overrides { memory_mb: Some(2), ..Overrides::default() };
+    assert_eq!(with(memory), Err(ConfigError::TooLittleMemory { mb: 2 }));
     let shell = Overrides { shell: Some("zsh".into()), ..Overrides::default() };
     assert!(matches!(with(shell), Err(ConfigError::BadShell { .. })));
 

@@ -27,31 +27,29 @@ use futures::{
     FutureExt, TryFutureExt,
     future::{Either, ready},
 };
-use http_body_util::BodyExt;
 use hyper::{
     body::{Body as _, Incoming},
     service::Service,
 };
 use hyper_util::service::TowerToHyperService;
+use raftq_raft::MemoryClass;
 use raftq_types::{access::AuthMode, error_code::ErrorCode};
 use tokio::time::Instant;
 
 use super::{
     HttpState,
     auth::{Credentials, local_users::PROBE_ROUTES},
-    conn::{
-        client_connection::{ActiveRequest, ClientConnection},
-        disconnect::DisconnectWatcher,
-        drain_body::DrainOnDrop,
-    },
+    conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher, drain_body::DrainOnDrop},
     error::ApiError,
     fast_routes::FastRoute,
     metrics::route_label,
     request::{
         ApiRequest, headers,
+        memory::shortage_error,
         read::abort_error,
         response::{IndexedResponse, ResponseIndex},
     },
+    response_body::{ResponseBody, large_buffer_bytes},
 };
 
 /// The metrics label for requests to unknown paths. Clients control those paths, so the paths must not become labels.
@@ -73,9 +71,10 @@ impl Middleware {
         &self,
         request: hyper::Request<Incoming>,
         mut caller: DisconnectWatcher,
-    ) -> impl Future<Output = Result<Response, !>> + Send + use<> {
+    ) -> impl Future<Output = Result<Response<ResponseBody>, !>> + Send + use<> {
         let started_at = Instant::now();
         let http = Arc::clone(&self.http);
+        let is_read = request.method() == Method::GET;
         let body_bytes = request.body().size_hint().lower();
         let request = if should_drain(&request) {
             request.map(|body| Body::new(DrainOnDrop::new(body)))
@@ -97,6 +96,9 @@ impl Middleware {
             None => Either::Right(self.dispatch(fast_route, request, caller)),
         };
         response.map(move |IndexedResponse { mut response, index }| {
+            if is_read {
+                reject_if_too_large(&http, &mut response);
+            }
             set_index_header(&http, &mut response, index);
             set_token_expiry_header(connection.as_deref(), &mut response);
             if audience.includes_client() {
@@ -105,7 +107,7 @@ impl Middleware {
             disable_caching(&mut response);
 
             record_metrics(&http, fast_route, &mut response, started_at);
-            Ok(response.map(|body| hold_until_sent(body, active)))
+            Ok(response.map(|body| ResponseBody::new(body, http, active)))
         })
     }
 
@@ -202,14 +204,17 @@ fn fast_route(request: &Request) -> Option<FastRoute> {
     FastRoute::ALL.into_iter().find(|fast_route| fast_route.route().path == path)
 }
 
-/// Keeps the request active until hyper has consumed the response body, which can be a long stream. `map_err` is used
-/// because it preserves the body's size hint.
-fn hold_until_sent(body: Body, active: Option<ActiveRequest>) -> Body {
-    Body::new(body.map_err(move |error| {
-        // Moves the guard into the closure, which is dropped with the body.
-        let _ = &active;
-        error
-    }))
+/// Replaces the response to a read with `busy` if the budget has no room for it. A write cannot be taken back, so its
+/// response is always sent.
+fn reject_if_too_large(http: &HttpState, response: &mut Response) {
+    let budget = http.node.request_budget();
+    if large_buffer_bytes(response.body())
+        .is_some_and(|bytes| budget.try_reserve(MemoryClass::LargeResponse, bytes).is_none())
+    {
+        let extensions = std::mem::take(response.extensions_mut());
+        *response = shortage_error().into_response();
+        *response.extensions_mut() = extensions;
+    }
 }
 
 /// Records the matched route in the router's response, for use in metrics.

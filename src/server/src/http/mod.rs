@@ -26,6 +26,7 @@ mod middleware;
 mod output;
 mod peers;
 mod request;
+mod response_body;
 mod router;
 mod state;
 #[cfg(test)]

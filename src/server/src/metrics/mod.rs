@@ -2,6 +2,7 @@
 
 mod attempts;
 mod health;
+pub mod memory;
 mod overload;
 mod prometheus;
 mod queues;

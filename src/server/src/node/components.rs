@@ -13,7 +13,9 @@ use raftq_common::{
     task,
     tls::{PortTlsMode, TlsPort, TlsPorts},
 };
-use raftq_raft::{Exposure, FatalError, InitialMember, Node, NodeOptions, OpenError, RaftOptions, RecoveryPolicy};
+use raftq_raft::{
+    Exposure, FatalError, InitialMember, Node, NodeMemory, NodeOptions, OpenError, RaftOptions, RecoveryPolicy,
+};
 use raftq_types::{
     access::AuthMode,
     command::PoolChange,
@@ -92,6 +94,8 @@ impl NodeComponents {
         link_thread: Arc<RuntimeThread>,
         reloadable: ReloadableSettings,
     ) -> Result<Self, ServerError> {
+        config.memory.unwrap_or_else(|| NodeMemory(runner.machine_capacity().ram_mb)).install();
+
         let resources = config.pool_machine.resources.detect().await;
         if resources.found_no_gpu() {
             tracing::warn!("pool.gpus is auto, but no GPU was found; the pool runs only jobs that request no GPU");

@@ -7,13 +7,14 @@
 
 mod turns;
 
-use std::{collections::VecDeque, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use raftq_common::sync::Mutex;
 use raftq_types::command::CommandRequest;
 use tokio::{sync::Notify, time::Instant};
 
 use self::turns::SubmissionTurns;
+use crate::memory::budget::RequestBudget;
 use crate::proposal::{
     admission::Lane,
     group_commit::GroupCommit,
@@ -40,8 +41,8 @@ const MEASUREMENT_MIN: Duration = Duration::from_millis(250);
 /// The rate of a backlog that lasts longer than this forgets its older half.
 const MEASUREMENT_MAX: Duration = Duration::from_secs(4);
 
-#[derive(Default)]
 pub struct ProposalQueue {
+    pub budget: Arc<RequestBudget>,
     lanes: Mutex<Lanes>,
     arrival: Notify,
 }
@@ -79,6 +80,10 @@ struct DrainRate {
 }
 
 impl ProposalQueue {
+    pub fn new(budget: Arc<RequestBudget>) -> Self {
+        Self { budget, lanes: Mutex::default(), arrival: Notify::new() }
+    }
+
     /// # Errors
     /// [`ProposeError::Busy`] if the lane is overloaded, and [`ProposeError::NotLeader`] if the node is stopping.
     pub fn push(&self, lane: Lane, proposal: Proposal) -> Result<(), ProposeError> {
@@ -117,7 +122,7 @@ impl ProposalQueue {
 
     /// Renews the leases of a request that is rejected because of an overload.
     pub fn push_renewal_for(&self, request: &CommandRequest) {
-        if let Some(renewal) = Proposal::renewal_for(request) {
+        if let Some(renewal) = Proposal::renewal_for(request, &self.budget) {
             // If this fails too, the lane rejects ticks until it has drained by half.
             drop(self.push(Lane::Renewal, renewal));
         }
@@ -155,6 +160,11 @@ impl ProposalQueue {
     /// Whether the waiting submissions need more than one entry.
     pub fn has_backlog(&self) -> bool {
         self.lanes.lock().has_backlog()
+    }
+
+    /// Whether the other waiting requests fill an entry.
+    pub fn has_control_backlog(&self) -> bool {
+        self.lanes.lock().control.iter().map(Proposal::bytes).sum::<usize>() >= ENTRY_MAX.bytes
     }
 
     /// Returns once a request is waiting. Only the proposer may call this.
@@ -287,8 +297,11 @@ fn fill_entry(entry: &mut Vec<Proposal>, share: Size, mut next: impl FnMut(&[Pro
         && let Some(proposal) = next(entry)
     {
         // An abandoned lease request still proves that its worker was alive.
-        let proposal =
-            if proposal.try_mark_proposed() { Some(proposal) } else { Proposal::renewal_for(&proposal.request) };
+        let proposal = if proposal.try_mark_proposed() {
+            Some(proposal)
+        } else {
+            Proposal::renewal_for(&proposal.request, proposal.memory.budget())
+        };
         if let Some(proposal) = proposal {
             added = Size { requests: added.requests + 1, bytes: added.bytes + proposal.bytes() };
             entry.push(proposal);

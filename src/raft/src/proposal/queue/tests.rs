@@ -7,20 +7,38 @@ use raftq_types::{
 use tokio::time::advance;
 
 use super::*;
-use crate::proposal::handle::{Companion, PendingResponse, REQUEST_BYTES_MAX};
+use crate::{
+    memory::budget::MemoryClass,
+    proposal::handle::{Companion, PendingResponse, ProposalExtras, ProposalSender, REQUEST_BYTES_MAX},
+};
+
+const BUDGET_BYTES: usize = 32 << 20;
 
 /// A queue and the callers that wait for it.
-#[derive(Default)]
 struct Callers {
     queue: ProposalQueue,
     waiting: Vec<PendingResponse>,
+}
+
+fn new_queue() -> ProposalQueue {
+    ProposalQueue::new(RequestBudget::new(BUDGET_BYTES))
+}
+
+fn new_proposal(request: CommandRequest, encoded: Vec<u8>) -> (Proposal, PendingResponse) {
+    Proposal::new(request, encoded, Arc::new(RequestBudget::new(BUDGET_BYTES).charge(MemoryClass::Renewal, 0)))
+}
+
+impl Default for Callers {
+    fn default() -> Self {
+        Self { queue: new_queue(), waiting: Vec::new() }
+    }
 }
 
 impl Callers {
     /// Queues a request whose principal is `name`.
     fn push(&mut self, lane: Lane, name: &str, bytes: usize) -> Result<(), ProposeError> {
         let request = CommandRequest { principal: name.into(), key: None, command: Command::Tick { hold_wall: false } };
-        let (proposal, response) = Proposal::new(request, vec![0; bytes]);
+        let (proposal, response) = new_proposal(request, vec![0; bytes]);
         self.waiting.push(response);
         self.queue.push(lane, proposal)
     }
@@ -35,7 +53,7 @@ fn claims_follow_all_submissions_of_their_entry() {
     let mut callers = Callers::default();
     let mut proposal = |name: &str| {
         let request = CommandRequest { principal: name.into(), key: None, command: Command::Tick { hold_wall: false } };
-        let (proposal, response) = Proposal::new(request, vec![0; 10]);
+        let (proposal, response) = new_proposal(request, vec![0; 10]);
         callers.waiting.push(response);
         proposal
     };
@@ -217,7 +235,7 @@ fn lease_request(action: LeaseAction, key: Option<IdempotencyKey>) -> CommandReq
 
 fn outcome() -> (Proposal, PendingResponse) {
     let key = IdempotencyKey { name: "key".into(), number: 1, digest: 1 };
-    Proposal::new(lease_request(LeaseAction::GiveUp { reason: None }, Some(key)), vec![0; 10])
+    new_proposal(lease_request(LeaseAction::GiveUp { reason: None }, Some(key)), vec![0; 10])
 }
 
 #[test]
@@ -245,4 +263,32 @@ fn outcome_abandoned_in_the_queue_renews_its_lease_before_the_next_tick() {
     let entry = callers.queue.take_entry();
     assert_eq!(entry.len(), 2);
     assert_eq!(*entry[0].request, lease_request(LeaseAction::EMPTY_TOUCH, None));
+}
+
+#[tokio::test(start_paused = true)]
+async fn abandoned_request_keeps_its_memory_until_it_is_dropped() {
+    let sender = ProposalSender { queue: Arc::new(new_queue()) };
+    let request = CommandRequest { principal: "user".into(), key: None, command: Command::Tick { hold_wall: false } };
+
+    let outcome = sender.propose(request, ProposalExtras::default(), Instant::now()).await;
+
+    assert_eq!(outcome, Err(ProposeError::Deadline));
+    assert!(sender.queue.budget.used_bytes() > 0);
+    assert!(sender.queue.take_entry().is_empty());
+    assert_eq!(sender.queue.budget.used_bytes(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_result_behind_a_backlog_gives_way_and_renews_its_lease() {
+    let mut callers = Callers::default();
+    callers.push(Lane::Control, "backlog", ENTRY_MAX.bytes).unwrap();
+    let sender = ProposalSender { queue: Arc::new(callers.queue) };
+    let memory = sender.queue.budget.charge(MemoryClass::LargeWorker, BUDGET_BYTES * 3 / 4);
+
+    let extras = ProposalExtras { memory: Some(Arc::new(memory)), companions: Vec::new() };
+    let result = lease_request(LeaseAction::GiveUp { reason: None }, None);
+    let renewal = crate::proposal::renewal::renewal_for(&result).unwrap();
+
+    assert_eq!(sender.propose(result, extras, Instant::now()).await, Err(ProposeError::Busy));
+    assert_eq!(*sender.queue.take_all().last().unwrap().request, renewal);
 }

@@ -47,6 +47,9 @@ pub struct ClientConnection {
     token_expires_at: AtomicU64,
     /// The number of [`ActiveRequest`] guards.
     active_requests: AtomicUsize,
+    task: OnceLock<AbortHandle>,
+    /// Whether the connection carries several requests at a time.
+    is_multiplexed: AtomicBool,
 }
 
 /// Keeps a connection from being marked as idle until the guard is dropped.
@@ -88,6 +91,8 @@ impl ClientConnection {
             token_expires_at: AtomicU64::new(0),
             active_requests: AtomicUsize::new(0),
             local_rejection: OnceLock::new(),
+            task: OnceLock::new(),
+            is_multiplexed: AtomicBool::new(false),
         }
     }
 
@@ -100,6 +105,8 @@ impl ClientConnection {
             token_expires_at: AtomicU64::new(0),
             active_requests: AtomicUsize::new(0),
             local_rejection: OnceLock::new(),
+            task: OnceLock::new(),
+            is_multiplexed: AtomicBool::new(false),
         }
     }
 
@@ -152,12 +159,17 @@ impl ClientConnection {
 
     /// Registers the task that serves the connection, so that the task can be aborted.
     pub fn register_task(&self, task: AbortHandle) {
+        self.task.get_or_init(|| task.clone());
         if let Some(permit) = &self.permit {
             permit.set_task(task.clone());
         }
         if let Some(slot) = self.anonymous_slot() {
             slot.limiter.register_task(slot.number, task);
         }
+    }
+
+    pub fn mark_multiplexed(&self) {
+        self.is_multiplexed.store(true, Ordering::Relaxed);
     }
 
     /// Returns how many more bytes to read from an unauthenticated client, or `None` if there is no limit. hyper's own
@@ -211,6 +223,13 @@ impl Drop for ClientConnection {
         if let Some(slot) = self.anonymous_slot() {
             slot.limiter.unregister(slot.number);
         }
+    }
+}
+
+impl ActiveRequest {
+    /// Returns the task of the connection, if aborting it would affect no other request.
+    pub fn own_task(&self) -> Option<AbortHandle> {
+        self.0.task.get().filter(|_| !self.0.is_multiplexed.load(Ordering::Relaxed)).cloned()
     }
 }
 

@@ -9,11 +9,12 @@ use std::{
 };
 
 use raftq_common::{sync::Mutex, tls::MaybeTlsStream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use super::client_connection::ClientConnection;
 
-/// The size of a read from an unauthenticated client. hyper enlarges its buffer whenever a read fills the buffer.
+/// The size of a read. hyper enlarges its buffer whenever a read fills the buffer, up to 400 KiB for each connection.
+const READ_BYTES_MAX: usize = 60 << 10;
 const ANONYMOUS_READ_BYTES_MAX: usize = 8 << 10;
 
 /// A handle to the stream. Only the connection's task may poll the stream, because a socket wakes a single reader.
@@ -44,8 +45,12 @@ impl Http1Stream {
     }
 }
 
-impl PeekableStream {
-    fn poll_read(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+impl AsyncRead for PeekableStream {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
         if let Some(byte) = self.peeked.take_if(|_| buffer.remaining() > 0) {
             buffer.put_slice(&[byte]);
             return Poll::Ready(Ok(()));
@@ -57,12 +62,14 @@ impl PeekableStream {
             result => result,
         })
     }
+}
 
+impl PeekableStream {
     fn poll_end(&mut self, context: &mut Context<'_>) -> Poll<()> {
         if self.peeked.is_none() {
             let mut byte = [0];
             let mut buffer = ReadBuf::new(&mut byte);
-            if ready!(self.poll_read(context, &mut buffer)).is_err() || buffer.filled().is_empty() {
+            if ready!(Pin::new(&mut *self).poll_read(context, &mut buffer)).is_err() || buffer.filled().is_empty() {
                 return Poll::Ready(());
             }
             self.peeked = Some(byte[0]);
@@ -75,18 +82,14 @@ impl PeekableStream {
 
 impl AsyncRead for Http1Stream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Some(budget) = self.0.client.read_budget() else { return self.0.stream.lock().poll_read(context, buffer) };
-        if budget == 0 {
+        let limit = self.0.client.read_budget().map_or(READ_BYTES_MAX, |budget| budget.min(ANONYMOUS_READ_BYTES_MAX));
+        if limit == 0 {
             return Poll::Ready(Err(io::Error::other("the head of an unauthenticated request is too large")));
         }
 
-        let limit = budget.min(ANONYMOUS_READ_BYTES_MAX).min(buffer.remaining());
-        let mut limited = ReadBuf::new(buffer.initialize_unfilled_to(limit));
-        ready!(self.0.stream.lock().poll_read(context, &mut limited))?;
-
-        let bytes = limited.filled().len();
-        buffer.advance(bytes);
-        self.0.client.record_read(bytes);
+        let filled = buffer.filled().len();
+        ready!(Pin::new(&mut (&mut *self.0.stream.lock()).take(limit as u64)).poll_read(context, buffer))?;
+        self.0.client.record_read(buffer.filled().len() - filled);
         Poll::Ready(Ok(()))
     }
 }

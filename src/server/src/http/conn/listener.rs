@@ -29,6 +29,7 @@ use crate::http::middleware::Middleware;
 
 /// The maximum number of in-flight requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 4_096;
+const UNSENT_BYTES_MAX: u32 = 128 << 10;
 /// The first bytes of every HTTP/2 connection.
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The delay before peeking again if too few bytes have arrived. The first bytes normally arrive together.
@@ -98,7 +99,9 @@ async fn serve_connection(
     middleware: Middleware,
     shutdown: ShutdownSignals,
 ) {
-    if let Err(error) = stream.set_nodelay(true) {
+    // The kernel would otherwise hold megabytes for each slow reader, and charge them to the node's cgroup.
+    let limited = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
+    if let Err(error) = limited.and(stream.set_nodelay(true)) {
         tracing::debug!(%error, "connection closed immediately");
         return;
     }
@@ -235,6 +238,7 @@ async fn serve_http2(
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
 
+    connection.mark_multiplexed();
     let watcher = DisconnectWatcher::unwatched(Transport::of(&stream), connection);
     let service = service_fn(move |request| middleware.handle(request, watcher.clone()));
     serve_until_shutdown(

@@ -15,7 +15,7 @@ use raftq_common::{
     sync::Mutex,
     tls::{Connector, TlsPort},
 };
-use raftq_raft::LeaderInfo;
+use raftq_raft::{LeaderInfo, SMALL_BYTES_MAX};
 use raftq_types::error_code::ErrorCode;
 use tokio::{sync::Semaphore, time::Instant};
 
@@ -52,7 +52,9 @@ impl Forwarder {
     pub fn new(id: u64, port: Arc<TlsPort>) -> Self {
         let permits = Semaphore::new(DescriptorBudget::from_limit(rlimit::limit()).forwards);
         Self {
-            client: Client::builder(TokioExecutor::new()).build(Connector::for_node(port)),
+            client: Client::builder(TokioExecutor::new())
+                .http1_max_buf_size(SMALL_BYTES_MAX)
+                .build(Connector::for_node(port)),
             id,
             permits,
             failed_at: Mutex::default(),

@@ -1,20 +1,22 @@
 //! An API request as handlers see it. A handler uses the request either to propose a command or to read the state.
 
+pub mod blocking;
 pub mod body;
 mod groups;
 pub mod headers;
+pub mod memory;
 pub mod params;
 mod raw_body;
 pub mod read;
 pub mod response;
 pub mod signature;
 
-use std::{any::Any, cell::Cell, sync::Arc, time::Duration};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
 use axum::{
     body::Bytes,
     extract::{FromRequest, Request},
-    http::{HeaderMap, header},
+    http::{HeaderMap, Version, header},
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
 use raftq_api::{
@@ -23,7 +25,7 @@ use raftq_api::{
 };
 use raftq_calendar::{Direction, ReferenceTime};
 use raftq_common::encoding;
-use raftq_raft::{CommittedResponse, Companion, LeaderInfo, ProposeError};
+use raftq_raft::{CommittedResponse, Companion, LeaderInfo, MemoryPermit, ProposalExtras, ProposeError};
 use raftq_types::{
     access::permissions::AccessAction,
     applied::CommandResponse,
@@ -34,10 +36,12 @@ use raftq_types::{
 };
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::{sync::Semaphore, time::Instant};
+use tokio::time::Instant;
 
-use self::raw_body::{
-    BodyFormat, body_too_large_error, check_media_type, discard, is_announced_too_large, read_body, read_small_body,
+use self::{
+    blocking::run_reserved,
+    memory::BodyMemory,
+    raw_body::{BodyFormat, check_media_type, discard, read_body, read_small_body},
 };
 use super::{
     HttpState,
@@ -52,6 +56,7 @@ use super::{
 };
 use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
+pub use blocking::run_blocking;
 pub use raw_body::{OCTET_STREAM, check_encoding};
 
 /// Larger bodies are decoded on a blocking thread, because decoding takes milliseconds and would delay other requests.
@@ -70,6 +75,8 @@ pub struct ApiRequest {
     pub principal: Principal,
     /// What the route requires.
     permission: Permission,
+    /// Covers a large body and what is made from it.
+    memory: Option<Arc<MemoryPermit>>,
 }
 
 /// What a request without a body means.
@@ -88,38 +95,6 @@ impl FromRequest<Arc<HttpState>> for UploadRequest {
     async fn from_request(mut request: Request, http: &Arc<HttpState>) -> Result<Self, ApiError> {
         request.extensions_mut().insert(BodyFormat::Bytes);
         ApiRequest::from_request(request, http).await.map(Self)
-    }
-}
-
-/// Limits how many requests use a blocking thread concurrently. Additional requests would only queue for the disk or
-/// the CPU, and would leave no threads for the rest of the node.
-static BLOCKING_REQUESTS: Semaphore = Semaphore::const_new(32);
-
-/// Runs long-running work on a blocking thread.
-pub async fn run_blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
-) -> Result<T, ApiError> {
-    let result = run_blocking_erased(Box::new(move || Box::new(work()))).await?;
-    *result.downcast().expect("the result has the type that `work` returns")
-}
-
-type ErasedResult = Box<dyn Any + Send>;
-type ErasedDecoder = Box<dyn FnOnce(&[u8]) -> ErasedResult + Send>;
-
-/// This function is not generic, because tokio would generate its task machinery again for each of the many callers.
-async fn run_blocking_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> Result<ErasedResult, ApiError> {
-    // The permit moves to the thread, because the work continues there if the request is canceled.
-    let permit = BLOCKING_REQUESTS.acquire().await.map_err(|_| ApiError::internal())?;
-    let work = move || {
-        let _permit = permit;
-        work()
-    };
-
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => Ok(result),
-        // The middleware converts a real panic into a response and logs the route.
-        Err(Ok(panic)) => Err(read::abort_error(panic).unwrap_or_else(|panic| std::panic::resume_unwind(panic))),
-        Err(Err(_)) => Err(ApiError::internal()),
     }
 }
 
@@ -154,6 +129,8 @@ impl ApiRequest {
         // The router attaches the route to every request. If it is missing, only administrators are admitted.
         let permission = route.map_or(Permission::Action(AccessAction::AdministerAll), |route| route.permission);
         let is_submission = route == Some(&SubmitJobs::ROUTE);
+        let class = memory::class_of(route);
+        let can_wait = parts.version < Version::HTTP_2;
 
         async move {
             let mut context = context?;
@@ -167,25 +144,23 @@ impl ApiRequest {
                 headers.entry(PARENT_JOB).or_insert(job.identity.lease.job.0.into());
             }
 
-            // Neither rejection needs the body, so both come before it is buffered.
-            if is_announced_too_large(&headers) {
-                return Err(body_too_large_error());
-            }
             if is_submission && http.node.is_overloaded_for(&context.principal) {
+                let error = http.overload_error();
                 // A client that expects `100 Continue` has not sent its body.
-                if !headers.contains_key(header::EXPECT) {
-                    let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
-                }
-                return Err(http.overload_error());
+                let is_sending = !headers.contains_key(header::EXPECT);
+                return Err(if is_sending { Box::pin(discard(&context, body, error)).await } else { error });
             }
 
-            let body = match permission {
-                Permission::Public => read_small_body(&context, body).await?,
-                _ => read_body(&context, body).await?,
+            let (body, memory) = if permission == Permission::Public {
+                (read_small_body(&context, body).await?, None)
+            } else {
+                let memory = BodyMemory { budget: http.node.request_budget(), class, can_wait };
+                read_body(&context, &headers, body, memory).await?
             };
             check_media_type(context.method(), &headers, &body, format)?;
 
-            let call = Self { http, context, headers, body, caller, principal, permission };
+            let call =
+                Self { http, context, headers, body, caller, principal, permission, memory: memory.map(Arc::new) };
             call.http.wait_for_min_index(&call.context).await?;
             Ok(call)
         }
@@ -218,14 +193,13 @@ impl ApiRequest {
             return decode(&encoding::decode_with_bom(&self.body));
         }
 
-        let result = self.decode_blocking(Box::new(move |body| Box::new(decode(body)))).await?;
-        *result.downcast().expect("the result has the type that `decode` returns")
-    }
-
-    /// This function is not generic, so that it is not compiled again for each type of body.
-    async fn decode_blocking(&self, decode: ErasedDecoder) -> Result<ErasedResult, ApiError> {
         let body = self.body.clone();
-        run_blocking_erased(Box::new(move || decode(&encoding::decode_with_bom(&body)))).await
+        let memory = self.memory.clone();
+        run_reserved(move || {
+            let _memory = memory;
+            decode(&encoding::decode_with_bom(&body))
+        })
+        .await
     }
 
     /// Decodes the body. An empty body means `{}`.
@@ -317,7 +291,8 @@ impl ApiRequest {
         let outcome = if self.should_use_peer_port() {
             Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed())
         } else {
-            Either::Right(self.http.node.propose_with(proposal, companions, deadline))
+            let extras = ProposalExtras { companions, memory: self.memory.clone() };
+            Either::Right(self.http.node.propose_with(proposal, extras, deadline))
         };
         outcome
             .or_else(|error| self.proposal_error(error).map(Err))

@@ -4,14 +4,20 @@ use axum::{
     body::{Body, Bytes},
     http::{HeaderMap, HeaderName, Method, header},
 };
+use bytes::BytesMut;
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use hyper::body::Body as _;
+use raftq_raft::{MemoryPermit, SMALL_BYTES_MAX};
 use raftq_types::error_code::ErrorCode;
+use tokio::time::{Instant, timeout_at};
 
-use super::headers::RequestOptions;
-use crate::http::error::ApiError;
+use super::{
+    headers::RequestOptions,
+    memory::{BodyMemory, fit_to_body, value_bytes},
+};
+use crate::http::{error::ApiError, response_body::STALL_TIMEOUT};
 
-/// The maximum request body size (docs/reference/http-api.md, Limits). This is enough for 10,000 typical jobs, and many
-/// bodies of this size fit in memory concurrently.
+/// The maximum request body size (docs/reference/http-api.md, Limits). This is enough for 10,000 typical jobs.
 const BODY_BYTES_MAX: usize = 16 << 20;
 /// The maximum body size for requests that need no token. Only login and logout have a body, and a higher limit would
 /// let unauthenticated clients exhaust this node's memory.
@@ -32,7 +38,7 @@ pub(super) enum BodyFormat {
 /// Reads the body of a request that needs no token. Reading stops as soon as the body exceeds the limit.
 pub(super) async fn read_small_body(context: &RequestOptions, body: Body) -> Result<Bytes, ApiError> {
     let collected = Limited::new(body, BODY_WITHOUT_TOKEN_BYTES_MAX).collect();
-    match tokio::time::timeout_at(context.deadline, collected).await {
+    match timeout_at(context.deadline, collected).await {
         Err(_) => Err(body_timeout_error()),
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
@@ -43,45 +49,99 @@ pub(super) async fn read_small_body(context: &RequestOptions, body: Body) -> Res
 }
 
 fn body_timeout_error() -> ApiError {
-    ApiError::new(ErrorCode::Timeout, "the request body did not arrive before the deadline")
+    ApiError::new(ErrorCode::Timeout, "the request body stalled, or did not arrive before the deadline")
 }
 
 fn body_read_error() -> ApiError {
     ApiError::invalid("body", "the request body is incomplete")
 }
 
-pub(super) async fn read_body(context: &RequestOptions, mut body: Body) -> Result<Bytes, ApiError> {
-    let collected = tokio::time::timeout_at(context.deadline, Limited::new(&mut body, BODY_BYTES_MAX).collect());
-    match collected.await {
-        Err(_) => Err(body_timeout_error()),
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            // The response is the same if the deadline expires here.
-            let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
-            Err(body_too_large_error())
+/// Reads a body. A large body comes with the permit for its memory.
+pub(super) async fn read_body(
+    context: &RequestOptions,
+    headers: &HeaderMap,
+    mut body: Body,
+    memory: BodyMemory<'_>,
+) -> Result<(Bytes, Option<MemoryPermit>), ApiError> {
+    let mut start = Bytes::new();
+    while start.len().saturating_add(body.size_hint().lower() as usize) <= SMALL_BYTES_MAX {
+        match next_chunk(&mut body, context.deadline).await? {
+            // A small body usually arrives in one chunk.
+            Some(chunk) if start.is_empty() => start = chunk,
+            Some(chunk) => {
+                let mut joined = BytesMut::from(start);
+                joined.extend_from_slice(&chunk);
+                start = joined.freeze();
+            }
+            None => return Ok((start, None)),
         }
-        Ok(Err(_)) => Err(body_read_error()),
     }
+
+    // Boxed, because few bodies are large, but every request's future would otherwise reserve the memory.
+    Box::pin(async move {
+        // A client that expects `100 Continue` sends nothing until the body is read.
+        let is_sending = !start.is_empty() || !headers.contains_key(header::EXPECT);
+        let length = body.size_hint().exact().map(|rest| start.len().saturating_add(rest as usize));
+        let reserved = match length {
+            Some(length) if length > BODY_BYTES_MAX => Err(body_too_large_error()),
+            _ => memory.reserve(length.unwrap_or(BODY_BYTES_MAX), context.deadline).await,
+        };
+        match reserved {
+            Ok(permit) => read_large_body(context, start, body, permit).await,
+            Err(error) if is_sending => Err(discard(context, body, error).await),
+            Err(error) => Err(error),
+        }
+    })
+    .await
 }
 
-/// Returns whether a client that sent `Expect: 100-continue` declared an oversized body. The request is then rejected
-/// before the client sends the body.
-pub(super) fn is_announced_too_large(headers: &HeaderMap) -> bool {
-    let announced = || headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
-    headers.contains_key(header::EXPECT) && announced().is_some_and(|length| length > BODY_BYTES_MAX as u64)
+async fn read_large_body(
+    context: &RequestOptions,
+    start: Bytes,
+    mut body: Body,
+    mut permit: MemoryPermit,
+) -> Result<(Bytes, Option<MemoryPermit>), ApiError> {
+    let mut text = Vec::with_capacity(start.len() + body.size_hint().lower() as usize);
+    let mut values = 0;
+    let mut next = Some(start);
+    while let Some(chunk) = next {
+        if text.len() + chunk.len() > BODY_BYTES_MAX {
+            drop((text, permit));
+            return Err(discard(context, body, body_too_large_error()).await);
+        }
+        values += value_bytes(&chunk);
+        text.extend_from_slice(&chunk);
+        // hyper reuses its buffer only if no chunk refers to it.
+        drop(chunk);
+        next = next_chunk(&mut body, context.deadline.min(Instant::now() + STALL_TIMEOUT)).await?;
+    }
+
+    fit_to_body(&mut permit, text.len(), values, context.deadline).await?;
+    Ok((text.into(), Some(permit)))
 }
 
-/// Discards the rest of the body. Closing the connection while the client is still sending would make the client lose
-/// the response.
-pub(super) async fn discard(mut body: Body) {
+async fn next_chunk(body: &mut Body, deadline: Instant) -> Result<Option<Bytes>, ApiError> {
+    if body.is_end_stream() {
+        return Ok(None);
+    }
+    let frame = timeout_at(deadline, body.frame()).await.map_err(|_| body_timeout_error())?;
+    Ok(frame.transpose().map_err(|_| body_read_error())?.and_then(|frame| frame.into_data().ok()))
+}
+
+/// Discards the rest of the body, and returns `error`. Closing the connection while the client is still sending would
+/// make the client lose the response.
+pub(super) async fn discard(context: &RequestOptions, mut body: Body, error: ApiError) -> ApiError {
     let mut discarded = 0;
-    while discarded < DISCARDED_BYTES_MAX {
-        let Some(Ok(frame)) = body.frame().await else { return };
-        discarded += frame.data_ref().map_or(0, Bytes::len);
+    while discarded < DISCARDED_BYTES_MAX
+        && Instant::now() < context.deadline
+        && let Ok(Some(chunk)) = next_chunk(&mut body, context.deadline).await
+    {
+        discarded += chunk.len();
     }
+    error
 }
 
-pub(super) fn body_too_large_error() -> ApiError {
+fn body_too_large_error() -> ApiError {
     ApiError::new(ErrorCode::TooLarge, "the request is too large: the limit is 16 MiB; split it into smaller requests")
 }
 

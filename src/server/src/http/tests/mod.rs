@@ -31,6 +31,7 @@ mod join;
 mod large_jobs;
 mod leases;
 mod list_waits;
+mod memory_budget;
 mod metrics;
 mod middleware;
 mod other_work;

@@ -79,6 +79,12 @@ pub fn oldest_lease_ms(state: &State, grants: &[Result<ClaimGrant, Refusal>]) ->
     grants.iter().flatten().map(|grant| age_ms(grant).unwrap_or(u64::MAX)).max().unwrap_or(0)
 }
 
+/// Estimates the size of the response that describes these grants.
+pub fn granted_bytes(state: &State, grants: &[Result<ClaimGrant, Refusal>]) -> usize {
+    let jobs = grants.iter().flatten().filter_map(|grant| state.job(grant.job));
+    jobs.map(|job| u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes)).sum::<u64>() as usize
+}
+
 fn read_live(reading: &ReadGuard<'_>, id: JobId) -> Option<GrantParts> {
     let job = reading.state().job(id)?;
     Some(GrantParts { needs: reading.state().needs(job), spec: reading.recent_spec(id), job: job.clone() })

@@ -11,7 +11,7 @@ use raftq_core::{
     query::revisions,
     rows::{Row, RowKey, RowReader, batches::read_memberships},
 };
-use raftq_raft::StateView;
+use raftq_raft::{SMALL_BYTES_MAX, StateView};
 use raftq_types::{
     access::{Role, denial::Denial},
     applied::{CommandResponse, Submitted},
@@ -25,7 +25,6 @@ use raftq_types::{
 };
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use tokio::sync::Semaphore;
 
 use super::{
     read::find,
@@ -51,8 +50,6 @@ use crate::{
 
 /// A rerun is one log entry, of which every node briefly holds about six copies.
 const RERUN_BYTES_MAX: usize = 32 << 20;
-/// The bytes of all reruns in progress. A request is small, so nothing else limits how much concurrent ones load.
-static LOADED_BYTES: Semaphore = Semaphore::const_new(RERUN_BYTES_MAX);
 
 /// [`raftq_api::RerunRequest`] with a patch, which stays text so that the user's numbers keep their precision.
 #[derive(Default, Deserialize)]
@@ -96,7 +93,7 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
 
     let view = call.view().await?;
     let requested = request.ids.clone();
-    let (call, originals, bytes) = run_blocking(move || {
+    let (mut call, originals, bytes) = run_blocking(move || {
         let originals = Originals::find(&call, &view, &requested);
         // The jobs know their sizes, so no more is loaded than can be submitted.
         let jobs = originals.ids.iter().filter_map(|id| find(&call, &view, *id, &[]).ok());
@@ -106,8 +103,9 @@ pub async fn rerun_jobs(WithBody(call, request): WithBody<RerunJobsRequest>) -> 
     .await?;
     check_size(bytes)?;
 
-    let loading = tokio::time::timeout_at(call.context.deadline, LOADED_BYTES.acquire_many(bytes as u32));
-    let _permit = loading.await.map_err(|_| call.http.backlog_error())?;
+    if bytes > SMALL_BYTES_MAX {
+        call.reserve_for_proposal(bytes).await?;
+    }
     let view = call.view().await?;
     let (call, originals, (positions, jobs)) = run_blocking(move || {
         let copies = build_copies(&call, &view, &originals.ids);

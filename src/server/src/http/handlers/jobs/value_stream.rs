@@ -9,8 +9,8 @@ use axum::{
 };
 use futures::stream;
 use raftq_api::{StreamPage, endpoints::ValueStreamQuery};
-use raftq_raft::Consistency;
-use raftq_types::ids::JobId;
+use raftq_raft::{Consistency, MemoryClass};
+use raftq_types::{ids::JobId, limits::JOB_TOTAL_BYTES_MAX};
 use serde_json::json;
 use tokio::time::Instant;
 
@@ -88,7 +88,10 @@ impl StreamReader {
                     .await?;
                 let found = find(call, &view, self.job, &[])?;
                 self.index = found.index;
-                read_events(&*found.rows, &found.value.job, self.after, self.limit)
+                // A single event needs no share of the budget.
+                let budget = call.http.node.request_budget();
+                let memory = budget.try_reserve(MemoryClass::LargeResponse, JOB_TOTAL_BYTES_MAX as usize);
+                read_events(&*found.rows, &found.value.job, self.after, if memory.is_some() { self.limit } else { 1 })
             };
 
             call.authorize_read()?;

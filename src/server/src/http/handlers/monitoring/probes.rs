@@ -105,6 +105,7 @@ pub async fn metrics(call: ApiRequest) -> Response {
     metrics::write(&sources, view.as_ref(), scope.as_ref(), &mut text);
     http.metrics.write(&mut text);
     http.overload.write(&mut text);
+    metrics::memory::write(http.node.request_budget(), &mut text);
 
     let mut response = text.into_string().into_response();
     let media = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");

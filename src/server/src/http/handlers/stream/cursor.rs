@@ -5,7 +5,7 @@ use std::{io, sync::Arc, time::Duration};
 use futures::stream;
 use raftq_api::Field;
 use raftq_output::AttemptId;
-use raftq_raft::Consistency;
+use raftq_raft::{CHUNK_BYTES_MAX, Consistency, MemoryClass, SMALL_BYTES_MAX};
 use tokio::time::Instant;
 
 use crate::{
@@ -66,6 +66,10 @@ impl OutputCursor {
         if limit == 0 {
             return Some(StreamContent::End);
         }
+
+        // Smaller reads are slower, but need no share of the budget.
+        let memory = self.http.node.request_budget().try_reserve(MemoryClass::LargeResponse, 2 * CHUNK_BYTES_MAX);
+        let limit = if memory.is_some() { limit } else { limit.min(SMALL_BYTES_MAX as u64) };
 
         let content = loop {
             let started = Instant::now();

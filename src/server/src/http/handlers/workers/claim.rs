@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, endpoints::WithdrawResponse};
-use raftq_raft::{CommittedResponse, Consistency, ProposeError, StateView};
+use raftq_raft::{CommittedResponse, Consistency, ProposeError, SMALL_BYTES_MAX, StateView};
 use raftq_types::{
     applied::{ClaimGrant, CommandResponse},
     command::{Claim, ClaimTarget, Command, CommandRequest},
@@ -20,9 +20,9 @@ use crate::{
         error::ApiError,
         request::{
             ApiRequest,
+            blocking::run_reserved,
             params::{self, NamePath},
             response::{JsonResponse, JsonResult},
-            run_blocking,
         },
     },
     views::jobs::{claimed, step_history::HistoryReader},
@@ -66,7 +66,7 @@ pub async fn claim(mut call: ApiRequest) -> JsonResult<ClaimAnswer> {
     // A worker counts its leases from when it sent the request, so it must learn how much of that time was waiting.
     let waited_ms = if is_long_poll { waited_ms(&call, &attempt, arrived_at).await? } else { None };
     let named_ids = offer.claim.wanted.ids().to_vec();
-    reply_with(&call, attempt.index, named_ids, attempt.grants, 0, move |jobs| ClaimAnswer { jobs, waited_ms }).await
+    reply_with(call, attempt.index, named_ids, attempt.grants, 0, move |jobs| ClaimAnswer { jobs, waited_ms }).await
 }
 
 /// DELETE /v1/workers/{id}/offers. A user can withdraw only their own claims, because a claim can use any name.
@@ -247,7 +247,7 @@ async fn waited_ms(call: &ApiRequest, attempt: &Attempt, arrived_at: Instant) ->
 
 /// Describes the jobs granted at `index` for the worker, and passes them to `build_response`.
 pub(crate) async fn reply_with<A: serde::Serialize + 'static>(
-    call: &ApiRequest,
+    mut call: ApiRequest,
     index: u64,
     named_ids: Vec<JobId>,
     grants: Grants,
@@ -263,8 +263,12 @@ pub(crate) async fn reply_with<A: serde::Serialize + 'static>(
     }
 
     let view = call.command_view(Consistency::Local, index, call.context.deadline).await?;
-    let is_small = grants.len() <= INLINE_GRANTS_MAX;
+    let bytes = view.with_state(|reading| claimed::granted_bytes(reading.state(), &grants));
+    let memory = if bytes > SMALL_BYTES_MAX { Some(Box::pin(call.reserve_for_grants(bytes)).await?) } else { None };
+
+    let is_small = grants.len() <= INLINE_GRANTS_MAX && memory.is_none();
     let history = HistoryReader::new(&call.http.node, &view);
-    let describe = move || Ok(reply(claimed::describe_grants(&view, history, &named_ids, grants)));
-    if is_small { describe() } else { run_blocking(describe).await }
+    let describe = move || Ok((reply(claimed::describe_grants(&view, history, &named_ids, grants)), memory));
+    let (response, _memory) = if is_small { describe() } else { run_reserved(describe).await }?;
+    Ok(response)
 }

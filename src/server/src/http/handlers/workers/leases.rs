@@ -70,7 +70,7 @@ pub async fn leases(call: ApiRequest) -> JsonResult<LeasesAnswer> {
 
     let results = results.into_iter().map(Into::into).collect();
     let results = record_results::complete(&call, committed.index, records, results).await?;
-    reply_with(&call, committed.index, named_ids, claimed, results.len(), move |jobs| LeasesAnswer { results, jobs })
+    reply_with(call, committed.index, named_ids, claimed, results.len(), move |jobs| LeasesAnswer { results, jobs })
         .await
 }
 

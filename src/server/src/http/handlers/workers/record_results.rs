@@ -9,7 +9,7 @@ use raftq_types::{ids::JobId, job::StopRequest};
 use crate::{
     http::{
         error::ApiError,
-        request::{ApiRequest, run_blocking},
+        request::{ApiRequest, blocking::run_reserved},
     },
     views::jobs::{
         page::{PAGE_ENTRIES_MAX, PageBudget},
@@ -60,7 +60,7 @@ pub async fn complete(
         add_steps(&view, history, &records, &mut results);
         Ok(results)
     };
-    if is_small { read() } else { run_blocking(read).await }
+    if is_small { read() } else { run_reserved(read).await }
 }
 
 /// All calls share the byte limit of one page. A worker reads the steps that do not fit from `/replay`.
