@@ -192,7 +192,7 @@ impl ProposalSender {
     ) -> Result<PendingResponse, ProposeError> {
         let lane = Lane::of(&request.command);
         let memory = match memory.filter(|memory| memory.covers(held_bytes(&encoded))) {
-            Some(memory) => Some(memory).filter(|_| lane != Lane::Control || !self.must_give_way()),
+            Some(memory) => (lane != Lane::Control || !self.must_give_way()).then_some(memory),
             None => reserve_memory(&self.queue.budget, lane, &encoded),
         };
         let Some(memory) = memory else {
