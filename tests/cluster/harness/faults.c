@@ -5,6 +5,7 @@
 //   slow     syncing a file takes longer by the milliseconds in the file
 //   full     all writes fail because the disk is full
 //   space    the file system reports this many free bytes
+//   size     with `BYTES DIRECTORY`, the file system reports this size, and that it holds only this directory
 //   hosts    overrides name resolution, with lines of the form `NAME ADDRESS`
 //   forget   synced data is copied to the directory `durable`, and a power failure discards the rest (power.rs)
 //
@@ -15,6 +16,7 @@
 #include <dlfcn.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <ftw.h>
 #include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -47,8 +49,27 @@ static int fault(const char *name, long long *number) {
     return 1;
 }
 
-// A busy node reads the clock too often for the system calls that this takes.
-#ifndef ONLY_DISKS
+#ifdef CACHED_JUMP
+// A busy node reads the clock too often for system calls. This uses the vDSO, and reads the file ten times per second.
+static int (*vdso_clock)(clockid_t, struct timespec *);
+
+__attribute__((constructor)) static void find_vdso_clock(void) { vdso_clock = dlsym(RTLD_NEXT, "clock_gettime"); }
+
+int clock_gettime(clockid_t clock, struct timespec *now) {
+    static _Atomic long long read_at, jump;
+    int result = vdso_clock ? vdso_clock(clock, now) : syscall(SYS_clock_gettime, clock, now);
+    if (clock != CLOCK_REALTIME) return result;
+
+    long long tenths = now->tv_sec * 10LL + now->tv_nsec / 100000000, seconds = 0;
+    if (read_at != tenths) {
+        fault("jump", &seconds);
+        jump = seconds;
+        read_at = tenths;
+    }
+    now->tv_sec += jump;
+    return result;
+}
+#else
 int clock_gettime(clockid_t clock, struct timespec *now) {
     long long seconds = 0;
     int result = syscall(SYS_clock_gettime, clock, now);
@@ -128,12 +149,34 @@ ssize_t pwrite64(int file, const void *bytes, size_t count, off_t offset) {
     return -1;
 }
 
+static _Thread_local long long used_bytes;
+
+static int add_blocks(const char *path, const struct stat *what, int kind, struct FTW *position) {
+    if (kind != FTW_NS) used_bytes += what->st_blocks * 512;
+    return 0;
+}
+
+static int small_disk(long long *size, long long *free_bytes) {
+    char text[512], *directory;
+    if (!told("size", text, sizeof text)) return 0;
+    *size = strtoll(text, &directory, 10);
+    // The walk fails if the node removes a directory meanwhile.
+    do used_bytes = 0;
+    while (nftw(directory + 1, add_blocks, 16, FTW_PHYS) && errno == ENOENT && access(directory + 1, F_OK) == 0);
+    *free_bytes = *size > used_bytes ? *size - used_bytes : 0;
+    return 1;
+}
+
 #define STATVFS(name, type)                                                                                  \
     int name(const char *path, struct type *space) {                                                         \
-        long long bytes = 0;                                                                                 \
+        long long bytes = 0, size = 0;                                                                       \
         int (*next)(const char *, struct type *) = dlsym(RTLD_NEXT, #name);                                  \
         int result = next(path, space);                                                                      \
         if (result == 0 && fault("space", &bytes)) space->f_bavail = space->f_bfree = bytes / space->f_frsize; \
+        if (result == 0 && small_disk(&size, &bytes)) {                                                      \
+            space->f_blocks = size / space->f_frsize;                                                        \
+            space->f_bavail = space->f_bfree = bytes / space->f_frsize;                                      \
+        }                                                                                                    \
         return result;                                                                                       \
     }
 STATVFS(statvfs, statvfs)

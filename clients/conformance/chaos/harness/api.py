@@ -88,7 +88,7 @@ class Api:
 
 
 def _asks_for_retry(status: int, content: Any) -> bool:
-    """A stalled leader reports that it is overloaded. Other causes of `busy`, such as a limit, do not pass with time."""
+    """Overload and a full disk are faults that end. Other causes of `busy`, such as a limit, do not pass with time."""
     if status == http.HTTPStatus.TOO_MANY_REQUESTS:
         return bool(content["error"].get("details", {}).get("cause") == "overloaded")
-    return status in RETRYABLE_STATUSES
+    return status in RETRYABLE_STATUSES or status == http.HTTPStatus.INSUFFICIENT_STORAGE

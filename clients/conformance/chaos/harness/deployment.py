@@ -20,10 +20,10 @@ from runner.workflows import DAY_MS
 
 from ..situations import Coverage
 from .api import Api
-from .disks import Disks
 from .history import History
+from .machines import Machines
 from .network import ClientNetwork, PeerNetwork
-from .resources import ALLOCATOR_VARIABLES, CACHE_VARIABLES
+from .resources import ALLOCATOR_VARIABLES, CACHE_VARIABLES, MEMORY_VARIABLES
 
 POOL_QUEUE = "default"
 COMMAND_QUEUE = "commands"
@@ -76,8 +76,9 @@ class Deployment:
 
         self.cluster = resources.enter_context(closing(JoinedCluster(directory, variables=ALLOCATOR_VARIABLES)))
         self.cluster.set_up()
-        self.disks = Disks(directory / "disks")
-        self.cluster.node_variables = {node: self.disks.variables(node) | CACHE_VARIABLES for node in self.cluster.addresses}
+        self.machines = Machines(directory)
+        limits = CACHE_VARIABLES | MEMORY_VARIABLES
+        self.cluster.node_variables = {node: self.machines.variables(node) | limits for node in self.cluster.addresses}
         self.peer_network = resources.enter_context(closing(PeerNetwork(self.cluster)))
         self.cluster.start()
         self.client_network = resources.enter_context(closing(ClientNetwork(self.cluster, seed, self.coverage)))

@@ -1,4 +1,4 @@
-"""Kills, stops, freezes and partitions processes, hangs disks, and repairs each fault after a while."""
+"""Kills, stops, freezes, partitions and overloads processes, breaks disks and clocks, and repairs each fault after a while."""
 
 import random
 import signal
@@ -6,17 +6,23 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from itertools import product
 
 from runner.polling import PATIENCE_S, until
 
 from ..promises import Promise, Verdict
 from .deployment import LEASE_MS, Deployment
+from .heavy_clients import LARGE_QUEUE, HeavyClients
 
 MESSAGE_LOSS = 0.02
 #: A leader whose disk hangs for five seconds transfers leadership, so some hangs end before that and some after.
 HANG_S = (2, 7)
+#: With this disk, a node has less free space than new jobs must leave.
+SMALL_DISK_BYTES = 48 << 20
+#: An ordinary run is too short for more faults, so `test_machine_faults.py` applies the others by themselves.
+NODE_FAULTS = ["kill", "stop", "freeze", "partition", "hang the disk of"]
+SOAK_FAULTS = [*NODE_FAULTS, "flood", "stall transfers of", "shrink the disk of", "move the clock of"]
 
 
 class Faults:
@@ -30,8 +36,8 @@ class Faults:
         self._stopped = threading.Event()
 
     @contextmanager
-    def injected(self) -> Iterator[None]:
-        node_faults = list(product(["kill", "stop", "freeze", "partition", "hang the disk of"], ["leader", "any"]))
+    def injected(self, kinds: list[str]) -> Iterator[None]:
+        node_faults = list(product(kinds, ["leader", "any"]))
         worker_faults = list(product(["kill", "stop", "freeze"], self._deployment.workers))
 
         self._deployment.client_network.loss = MESSAGE_LOSS
@@ -79,8 +85,8 @@ class Faults:
                 cluster.freeze(node)
             case "partition":
                 self._deployment.peer_network.isolated = node
-            case "hang the disk of":
-                with self._deployment.disks.hung(node):
+            case _:
+                with self._strained(fault, node):
                     time.sleep(choices.uniform(*HANG_S))
                 return
         time.sleep(choices.uniform(1, 2.5))
@@ -89,6 +95,31 @@ class Faults:
         cluster.start()
         self._deployment.node_restarts += fault in ("kill", "stop")
         self._deployment.client_network.forget_old_requests()
+
+    @contextmanager
+    def _strained(self, fault: str, node: int) -> Iterator[None]:
+        """Applies a fault that leaves the node running and connected."""
+        machines = self._deployment.machines
+        with ExitStack() as repairs:
+            clients = repairs.enter_context(closing(HeavyClients(self._deployment.cluster, node)))
+            match fault:
+                case "hang the disk of":
+                    repairs.enter_context(machines.hung_disk(node))
+                case "move the clock of":
+                    repairs.enter_context(machines.wrong_clock(node))
+                case "shrink the disk of":
+                    repairs.enter_context(machines.small_disk(node, SMALL_DISK_BYTES))
+                    clients.download_slowly("/v1/cluster/backup")
+                case "stall transfers of":
+                    clients.stall_uploads()
+                    clients.download_slowly("/v1/cluster/backup")
+                case "flood":
+                    clients.submit_large_jobs()
+            yield
+
+        if fault == "flood":
+            # Retention deletes only finished jobs.
+            self._deployment.admin_api.call("POST", "/v1/jobs/bulk", {"do": "cancel", "select": {"queue": LARGE_QUEUE}})
 
     def _disturb_worker(self, fault: str, queue: str, choices: random.Random) -> None:
         worker = self._deployment.workers[queue]

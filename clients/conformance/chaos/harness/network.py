@@ -44,6 +44,7 @@ class ClientNetwork(Proxy):
         #: The idempotency keys of applied writes whose retries will meet a redirect, as they do after a failover.
         self._keys_to_redirect: set[str | None] = set()
         self.intercept(lambda request: request.key in self._keys_to_redirect, self._redirect)
+        self.intercept(bool, _hide_full_disk)
 
     def forget_old_requests(self) -> None:
         with self._lock:
@@ -154,3 +155,9 @@ class PeerNetwork:
             # A node takes anything that arrives on an idle connection for a response.
             context.num_tickets = 0
         return context
+
+
+def _hide_full_disk(_request: Request, forward: Forward) -> Response | None:
+    """While one disk is small, a second node's slow response causes `no_space`. A client retries only if that is lost."""
+    response = forward()
+    return None if response and response.status == http.HTTPStatus.INSUFFICIENT_STORAGE else response

@@ -10,9 +10,9 @@ import pytest
 
 from chaos.harness.api import Api
 from chaos.harness.deployment import Deployment
-from chaos.harness.faults import Faults
+from chaos.harness.faults import NODE_FAULTS, SOAK_FAULTS, Faults
 from chaos.harness.housekeeper import Housekeeper
-from chaos.harness.resources import ResourceMonitor
+from chaos.harness.resources import ResourceMonitor, memory_limit
 from chaos.harness.story import Story
 from chaos.promises import Promise
 from chaos.stories import HEAVY_PLOTS, LANGUAGES, PLOTS, Plot, programs
@@ -94,8 +94,8 @@ def test_stories_under_faults_keep_promises(request, deployment, verdict, note, 
     faults = Faults(deployment, verdict, seed, SPARED_NODE if soak_s else None)
 
     plays = []
-    with ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
-        with faults.injected():
+    with memory_limit(deployment.cluster) as peaks, ThreadPoolExecutor(CONCURRENT_STORIES) as pool:
+        with faults.injected(SOAK_FAULTS if soak_s else NODE_FAULTS):
             end = time.monotonic() + (soak_s or FAULTS_S)
             running = set()
             while time.monotonic() < end:
@@ -114,7 +114,7 @@ def test_stories_under_faults_keep_promises(request, deployment, verdict, note, 
     inconclusive = sum(not play.result() for play in plays)
     note(
         f"seed {seed}: {len(plays)} stories ({inconclusive} inconclusive), {len(deployment.history.faults)} faults, "
-        f"{deployment.client_network.faults.hits} delayed or dropped messages"
+        f"{deployment.client_network.faults.hits} delayed or dropped messages, at most {max(peaks.values()):.0f} MiB per node"
     )
     assert inconclusive < len(plays) / 4
 

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 from joined_cluster import JoinedCluster
 
-from chaos.harness.disks import Disks
+from chaos.harness.machines import Machines
 from chaos.harness.network import PeerNetwork
 from chaos.harness.resources import ResourceMonitor
 from runner.polling import until
@@ -27,7 +27,7 @@ for line in sys.stdin:
     blocks.append(b"x" * int(line))
     print(flush=True)
 """
-GROWTH_BYTES = 20 << 20
+GROWTH_BYTES = 12 << 20
 
 
 def test_partition_of_leader_elects_another_node(tmp_path):
@@ -42,14 +42,14 @@ def test_partition_of_leader_elects_another_node(tmp_path):
 
 
 def test_hung_disk_of_leader_elects_another_node(tmp_path):
-    disks = Disks(tmp_path / "disks")
+    machines = Machines(tmp_path)
     with closing(JoinedCluster(tmp_path)) as cluster, ThreadPoolExecutor() as pool:
-        cluster.node_variables = {node: disks.variables(node) for node in cluster.addresses}
+        cluster.node_variables = {node: machines.variables(node) for node in cluster.addresses}
         cluster.start()
         leader = cluster.leader()
         others = set(cluster.addresses) - {leader}
 
-        with disks.hung(leader):
+        with machines.hung_disk(leader):
             write = pool.submit(cluster.request, "POST", "/v1/jobs", {"kind": "x"})
             until("another node to lead", lambda: any(map(cluster.is_leader, others)))
             assert write.result()["results"][0]["id"] == 1
