@@ -22,7 +22,7 @@ use tokio::{sync::oneshot, task::AbortHandle};
 use super::{HttpState, conn::client_connection::ActiveRequest};
 
 /// A transfer that has not advanced for this long is stalled.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 1 } else { 10 });
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(if cfg!(test) { 4 } else { 10 });
 
 pub struct ResponseBody {
     inner: Body,
