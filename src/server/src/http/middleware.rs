@@ -74,7 +74,8 @@ impl Middleware {
     ) -> impl Future<Output = Result<Response<ResponseBody>, !>> + Send + use<> {
         let started_at = Instant::now();
         let http = Arc::clone(&self.http);
-        let is_read = request.method() == Method::GET;
+        // The metrics and the web UI are bounded, and operators need them during a shortage.
+        let is_api_read = request.method() == Method::GET && request.uri().path().starts_with("/v1/");
         let body_bytes = request.body().size_hint().lower();
         let request = if should_drain(&request) {
             request.map(|body| Body::new(DrainOnDrop::new(body)))
@@ -96,7 +97,7 @@ impl Middleware {
             None => Either::Right(self.dispatch(fast_route, request, caller)),
         };
         response.map(move |IndexedResponse { mut response, index }| {
-            if is_read {
+            if is_api_read {
                 reject_if_too_large(&http, &mut response);
             }
             set_index_header(&http, &mut response, index);

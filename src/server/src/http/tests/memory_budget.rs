@@ -30,6 +30,14 @@ async fn until_large_bytes_are(cluster: &TestCluster, is_reserved: bool) {
     cluster.until("the reservation", async || (budget.used_bytes() > SMALL_BYTES_MAX) == is_reserved).await;
 }
 
+/// A submission can release its memory just after its response.
+async fn store(cluster: &TestCluster, count: usize, job: &str) {
+    for _ in 0..count {
+        cluster.submit(job).await;
+    }
+    until_large_bytes_are(cluster, false).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn large_body_waits_while_small_requests_and_results_complete() {
     let cluster = TestCluster::formed(1).await;
@@ -76,7 +84,7 @@ async fn large_body_without_room_is_busy_in_any_encoding() {
 #[tokio::test(flavor = "multi_thread")]
 async fn large_read_without_room_is_busy() {
     let cluster = TestCluster::formed(1).await;
-    cluster.submit(&large_job()).await;
+    store(&cluster, 1, &large_job()).await;
     let held = fill(&cluster, MemoryClass::LargeResponse);
 
     cluster.get(0, "/v1/jobs/1").await.assert_error(429, "busy");
@@ -89,9 +97,35 @@ async fn large_read_without_room_is_busy() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn large_metrics_are_sent_without_room() {
+    let cluster = TestCluster::formed(1).await;
+    cluster.submit_all((0..100).map(|queue| json!({ "kind": "x", "queue": format!("queue-{queue}") }))).await;
+    let _held = fill(&cluster, MemoryClass::LargeWorker);
+
+    let metrics = cluster.get(0, "/metrics").await;
+
+    metrics.assert_status(200);
+    assert!(metrics.text.len() > SMALL_BYTES_MAX);
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_holds_no_memory_for_which_it_could_be_closed() {
+    let cluster = TestCluster::formed(1).await;
+    store(&cluster, 4, &job_of(1_000_000)).await;
+
+    let mut backup = cluster.open_stream(0, "/v1/cluster/backup").await.into_body();
+    while let Some(frame) = backup.frame().await {
+        frame.unwrap();
+        assert!(cluster.node(0).request_budget().used_bytes() <= SMALL_BYTES_MAX);
+    }
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn large_grant_waits_for_room() {
     let cluster = TestCluster::formed(1).await;
-    cluster.submit(&large_job()).await;
+    store(&cluster, 1, &large_job()).await;
     let held = fill(&cluster, MemoryClass::LargeWorker);
 
     let (granted, ()) = tokio::join!(cluster.claim(CLAIM), async {
@@ -120,10 +154,7 @@ async fn stalled_sender_is_closed_before_its_deadline() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stalled_reader_is_closed_for_a_waiting_request_but_a_long_poll_is_not() {
     let cluster = TestCluster::formed(1).await;
-    for _ in 0..4 {
-        cluster.submit(&job_of(1_000_000)).await;
-    }
-    until_large_bytes_are(&cluster, false).await;
+    store(&cluster, 4, &job_of(1_000_000)).await;
     let mut reader = cluster.connect(0).await;
     reader.write_all(b"GET /v1/jobs?fields=id,ops HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
     until_large_bytes_are(&cluster, true).await;

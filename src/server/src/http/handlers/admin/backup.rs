@@ -1,20 +1,22 @@
 //! GET /v1/cluster/backup and POST /v1/cluster/restore, the two calls whose bodies are files. POST
 //! /v1/cluster/backup/confirm exists because only the client knows whether a backup arrived intact.
 
-use std::{sync::Arc, time::Duration};
+use std::{io, sync::Arc, time::Duration};
 
 use axum::{
-    body::Body,
+    body::{Body, Bytes},
     extract::{Request, State},
     http::{HeaderMap, HeaderValue, header},
     response::{IntoResponse, Response},
 };
-use futures::TryStreamExt;
+use futures::{Stream, TryStreamExt, stream};
 use raftq_api::{
     BackupView, ConfirmBackupResponse, Nothing, RestoreResponse,
     endpoints::{BackupQuery, Endpoint, Restore, RestoreQuery},
 };
-use raftq_raft::{Backup, BackupError, BackupSummary, PinRevoked, RestoreError, RestoreOptions, RestoreOutcome};
+use raftq_raft::{
+    Backup, BackupError, BackupSummary, PinRevoked, RestoreError, RestoreOptions, RestoreOutcome, SMALL_BYTES_MAX,
+};
 use raftq_types::{
     error_code::ErrorCode,
     ids::{JobId, WallMs},
@@ -51,12 +53,20 @@ pub async fn backup(QueryParams(params): QueryParams<BackupQuery>, call: ApiRequ
     let Backup { index, bytes, chunks } =
         call.http.node.backup(context.consistency, deadline).await.map_err(|error| backup_error(&call, error))?;
     call.authorize_read()?;
-    let mut response = Body::from_stream(chunks).into_response();
+
+    // Backups have their own limits on number and on stalls. In small frames, they take no part of the request budget,
+    // so a shortage does not close them.
+    let mut response = Body::from_stream(chunks.map_ok(small_frames).try_flatten()).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
     response.extensions_mut().insert(ResponseIndex(index));
     Ok(response)
+}
+
+fn small_frames(mut chunk: Bytes) -> impl Stream<Item = io::Result<Bytes>> {
+    let next_frame = move || (!chunk.is_empty()).then(|| Ok(chunk.split_to(chunk.len().min(SMALL_BYTES_MAX))));
+    stream::iter(std::iter::from_fn(next_frame))
 }
 
 /// Records on this node that the client has a complete backup.
