@@ -206,6 +206,13 @@ impl Job {
         self.extras().workflow.as_deref()
     }
 
+    /// Estimates how much the job adds to the response of a claim.
+    pub fn grant_bytes(&self) -> u64 {
+        let step_bytes =
+            self.workflow().map_or(0, |workflow| workflow.bytes.min(crate::limits::GRANTED_STEP_BYTES_MAX));
+        u64::from(self.spec_bytes) + u64::from(self.extras().output_bytes) + step_bytes
+    }
+
     /// Returns the workflow's counters, which are created if necessary.
     pub fn workflow_mut(&mut self) -> &mut Workflow {
         self.extras_mut().workflow.get_or_insert_default()

@@ -120,7 +120,7 @@ impl<'a> ClaimContext<'a> {
 
         let job = context.live_job(id).expect("a granted job is live");
         let gpus = self.capacity.take(context.state, job);
-        self.granted_bytes += response_bytes(job);
+        self.granted_bytes += job.grant_bytes();
 
         // The pool runs in the leader's process, so its leases need no deadline until the leader changes.
         let length_ms = self.claim.lease_ms.unwrap_or(job.policy.lease_ms);
@@ -171,10 +171,4 @@ fn begin_lease(job: &mut Job, writer: &mut JobRowWriter, claim: &Claim, lease: L
     if starts {
         job.start_time_limit(writer.clocks.cluster);
     }
-}
-
-/// Estimates how much a job adds to the response of a claim.
-fn response_bytes(job: &Job) -> u64 {
-    let step_bytes = job.workflow().map_or(0, |workflow| workflow.bytes.min(limits::GRANTED_STEP_BYTES_MAX));
-    u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes) + step_bytes
 }

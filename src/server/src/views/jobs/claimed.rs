@@ -82,7 +82,7 @@ pub fn oldest_lease_ms(state: &State, grants: &[Result<ClaimGrant, Refusal>]) ->
 /// Estimates the size of the response that describes these grants.
 pub fn granted_bytes(state: &State, grants: &[Result<ClaimGrant, Refusal>]) -> usize {
     let jobs = grants.iter().flatten().filter_map(|grant| state.job(grant.job));
-    jobs.map(|job| u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes)).sum::<u64>() as usize
+    jobs.map(Job::grant_bytes).sum::<u64>() as usize
 }
 
 fn read_live(reading: &ReadGuard<'_>, id: JobId) -> Option<GrantParts> {
