@@ -15,8 +15,8 @@ use raftq_common::os::disk::{DiskSpace, disk_space, usable_disk_space};
 
 use super::{
     AttemptId, OutputStore, ReplicaCapacity,
-    index::{AgeKey, DiskUsage},
-    layout::BLOCK_BYTES,
+    index::AgeKey,
+    layout::{BLOCK_BYTES, DiskUsage},
 };
 
 const RESERVE_BYTES_MAX: u64 = 1 << 30;

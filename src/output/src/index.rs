@@ -11,28 +11,17 @@ use std::{
 };
 
 use raftq_types::ids::{JobId, LeaseId};
-use serde::{Deserialize, Serialize};
 
 use super::{
     AttemptId,
-    layout::{ChangeTime, JobGroup},
-    summaries::{GroupAge, GroupSummaries},
+    layout::{ChangeTime, DiskUsage, JobGroup},
+    summaries::{GroupAge, GroupSummaries, IndexEntry},
 };
 
 /// The memory of one entry in all collections, including the free space in their nodes.
 pub const ENTRY_BYTES: usize = 448;
 /// How long a comparison with the other members stays valid for an attempt that is being uploaded.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(2);
-
-/// The size and age of a segment, or of all segments of an attempt.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct DiskUsage {
-    /// The allocated blocks, in bytes.
-    pub disk_bytes: u64,
-    pub length: u64,
-    /// When the last byte was written, in milliseconds since the Unix epoch.
-    pub written_ms: u64,
-}
 
 /// A closed attempt whose second copy needs to be verified or created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,14 +58,6 @@ pub struct OutputIndex {
     checking: Option<JobGroup>,
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-pub struct IndexEntry {
-    pub usage: DiskUsage,
-    pub holder: Option<u64>,
-    /// The checksums of the files that have not changed after this time are known to match.
-    pub verified: Option<ChangeTime>,
-}
-
 #[derive(Clone, Copy, Debug)]
 struct OpenAttempt {
     written_at: Instant,
@@ -84,12 +65,6 @@ struct OpenAttempt {
     is_local: bool,
     /// When the other members last had nothing newer.
     compared_at: Option<Instant>,
-}
-
-impl IndexEntry {
-    pub fn is_unreplicated(&self) -> bool {
-        self.holder.is_none() && self.usage.length > 0
-    }
 }
 
 /// Stored files.

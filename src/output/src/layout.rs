@@ -11,8 +11,9 @@ use std::{
 
 use nix::sys::{stat::futimens, time::TimeSpec};
 use raftq_types::ids::{JobId, LeaseId};
+use serde::{Deserialize, Serialize};
 
-use super::{Stream, index::DiskUsage};
+use super::Stream;
 
 /// The block size for estimates. Scans use the blocks that the file system reports.
 pub const BLOCK_BYTES: u64 = 4096;
@@ -20,6 +21,16 @@ pub const BLOCK_BYTES: u64 = 4096;
 const JOBS_PER_GROUP: u64 = 1000;
 /// The unit of `st_blocks`, regardless of the file system.
 const STAT_BLOCK_BYTES: u64 = 512;
+
+/// The size and age of a segment, or of all segments of an attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DiskUsage {
+    /// The allocated blocks, in bytes.
+    pub disk_bytes: u64,
+    pub length: u64,
+    /// When the last byte was written, in milliseconds since the Unix epoch.
+    pub written_ms: u64,
+}
 
 /// The inode change time in seconds and nanoseconds, which reveals that something modified a file.
 pub type ChangeTime = (i64, i64);

@@ -42,8 +42,8 @@ use raftq_types::ids::{JobId, LeaseId};
 use serde::{Deserialize, Serialize};
 
 pub use eviction::EvictionStats;
-pub use index::{DiskUsage, DueAttempt};
-pub use layout::JobGroup;
+pub use index::DueAttempt;
+pub use layout::{DiskUsage, JobGroup};
 pub use repair::CorruptSegment;
 pub use replicas::{AttemptInventory, Inventory, ReplicaCapacity, StreamInventory};
 pub use store::{OutputLimits, OutputStore, StoreError};

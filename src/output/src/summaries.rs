@@ -8,13 +8,25 @@ use std::{
     ops::Bound,
 };
 
-use super::{
-    index::{DiskUsage, IndexEntry},
-    layout::{ChangeTime, JobGroup},
-};
+use super::layout::{ChangeTime, DiskUsage, JobGroup};
 
 /// Orders groups by their oldest attempt.
 pub type GroupAge = (u64, JobGroup);
+
+/// What the index knows about one attempt, and what a summary adds up.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct IndexEntry {
+    pub usage: DiskUsage,
+    pub holder: Option<u64>,
+    /// The checksums of the files that have not changed after this time are known to match.
+    pub verified: Option<ChangeTime>,
+}
+
+impl IndexEntry {
+    pub fn is_unreplicated(&self) -> bool {
+        self.holder.is_none() && self.usage.length > 0
+    }
+}
 
 #[derive(Debug, Default)]
 pub struct GroupSummaries {

@@ -63,7 +63,7 @@ impl NodeCore {
     }
 
     /// Returns `None` unless the member responds within [`REQUEST_TIMEOUT`].
-    pub(crate) async fn call_briefly<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
+    pub(super) async fn call_briefly<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
         &self,
         id: u64,
         kind: RpcKind,

@@ -15,6 +15,7 @@ pub mod identity_check;
 pub mod insecure_guard;
 pub mod joint_config;
 pub mod member_health;
+mod memory_check;
 pub mod peer_identities;
 pub mod quorum;
 pub mod safe_shutdown;

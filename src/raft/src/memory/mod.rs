@@ -1,7 +1,6 @@
 //! The memory of a node, and how it is divided (docs/operations/performance.md, Memory).
 
 pub mod budget;
-mod members;
 
 use std::sync::OnceLock;
 

@@ -2,11 +2,10 @@
 
 use futures::future::join_all;
 
-use super::NodeMemory;
-use crate::{node_core::NodeCore, rpc::message::RpcKind};
+use crate::{memory::NodeMemory, node_core::NodeCore, rpc::message::RpcKind};
 
 impl NodeCore {
-    pub(crate) async fn memory_warnings(&self) -> Vec<String> {
+    pub(super) async fn memory_warnings(&self) -> Vec<String> {
         // Below this node's own level, a member may run a version that cannot decode the request.
         let can_ask = self.replica.summary().feature_level >= self.replica.supported_level;
         let membership = self.membership();
