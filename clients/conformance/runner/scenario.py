@@ -147,6 +147,12 @@ class Scenario:
         """Expires the worker's leases, however long they are."""
         self.cluster.request("POST", f"/v1/workers/{quote(self.worker_name(), safe='')}/evict", {"force": True})
 
+    def kill_first_worker(self, worker: Driver) -> None:
+        """Also pauses the worker, because a claim that is still in the proxy would take a job and never finish it."""
+        worker.close()
+        self.cluster.request("POST", f"/v1/workers/{quote(self.worker_name(), safe='')}/pause", {})
+        self.evict_first_worker()
+
     def job(self, job_id: int) -> Json:
         return dict(self.cluster.request("GET", f"/v1/jobs/{job_id}"))
 
