@@ -1,7 +1,7 @@
 //! One budget for the bytes of all requests and responses (docs/internals/design-decisions.md, One budget of bytes).
 //!
-//! Whatever holds the bytes owns their [`MemoryPermit`]. Each [`MemoryClass`] can fill the budget only up to its own
-//! ceiling, which leaves room for the classes above it.
+//! The owner of a buffer also owns the buffer's [`MemoryPermit`]. Each [`MemoryClass`] has a ceiling, which reserves
+//! the remaining capacity for classes with a higher priority.
 
 use std::sync::{
     Arc,
@@ -12,13 +12,13 @@ use tokio::sync::{Mutex, Notify, OwnedMutexGuard};
 
 /// The size of the largest request, response or proposal that counts as small.
 pub const SMALL_BYTES_MAX: usize = 64 << 10;
-/// Ceilings are stated in this many parts of the budget.
+/// The denominator of the ceilings, which are fractions of the budget.
 const PARTS: usize = 32;
-/// A larger amount is counted as this many parts, so that it fits under any large ceiling.
+/// Reservations are capped at this fraction, so that an oversized request can eventually be admitted.
 const PERMIT_PARTS_MAX: usize = 12;
 
-/// What a permit is for. Small and large classes have separate shares, so that large transfers never delay small
-/// requests.
+/// The priority class of a permit. Small and large classes use separate pools, so that large transfers never block
+/// small requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryClass {
     LargeRequest,
@@ -35,9 +35,9 @@ pub struct RequestBudget {
     bytes: usize,
     large: AtomicUsize,
     small: AtomicUsize,
-    /// Orders the requests that wait, in one queue for each class.
+    /// One FIFO queue of waiting requests per class.
     turns: [Mutex<()>; 6],
-    /// Belongs to the one permit that has grown beyond its ceiling.
+    /// Held by the only permit that is allowed to exceed the ceiling.
     overdraft: Arc<Mutex<()>>,
     released: Notify,
     shortages: AtomicU64,
@@ -90,7 +90,7 @@ impl RequestBudget {
         self.large.load(SeqCst) + self.small.load(SeqCst)
     }
 
-    /// How often the budget has had no room, since startup.
+    /// The number of failed attempts to reserve memory since startup.
     pub fn shortages(&self) -> u64 {
         self.shortages.load(SeqCst)
     }
@@ -100,13 +100,13 @@ impl RequestBudget {
         self.turns.iter().any(|turn| turn.try_lock().is_err())
     }
 
-    /// Returns a permit if there is room now, regardless of the requests that wait.
+    /// Returns a permit if capacity is available, bypassing the queue of waiting requests.
     pub fn try_reserve(self: &Arc<Self>, class: MemoryClass, bytes: usize) -> Option<MemoryPermit> {
         let bytes = self.clamp(bytes);
         self.try_add(class, bytes).then(|| self.permit(class, bytes))
     }
 
-    /// Waits for a permit. The caller must hold no other permit, or all holders could wait for each other.
+    /// Waits for a permit. To avoid a deadlock, the caller must hold no other permit.
     pub async fn reserve(self: &Arc<Self>, class: MemoryClass, bytes: usize) -> MemoryPermit {
         let bytes = self.clamp(bytes);
         let _turn = self.turns[class as usize].lock().await;
@@ -162,8 +162,8 @@ impl MemoryPermit {
         self.bytes >= self.budget.clamp(bytes)
     }
 
-    /// Changes the permit to the size that its owner turns out to need. One permit at a time can grow beyond the
-    /// ceiling, so the owners never all wait for each other.
+    /// Resizes the permit once the actual size is known. To avoid a deadlock, one permit at a time can exceed the
+    /// ceiling.
     pub async fn resize(&mut self, bytes: usize) {
         let budget = &self.budget;
         if bytes <= self.bytes {
