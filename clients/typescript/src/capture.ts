@@ -32,9 +32,10 @@ export function checkUnchanged({ sharedObjects }: JobRequest): void {
 }
 
 function copyOptions(options: JobOptions, sharedObjects: SharedObject[]): JobOptions {
-  const { dependsOn, ...others } = options;
+  const { dependsOn, onFailureJob, ...others } = options;
   const copied = copy(others, sharedObjects) as JobOptions;
   if (dependsOn) copied.dependsOn = dependsOn.map(copyDependency);
+  if (onFailureJob !== undefined) copied.onFailureJob = onFailureJob;
   return copied;
 }
 

@@ -25,7 +25,8 @@ export interface WriteOptions extends CallOptions {
   idempotencyKey?: string | undefined;
 }
 
-export interface SubmitOptions extends JobOptions, WriteOptions {}
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- As in `JobOptions`.
+export interface SubmitOptions<Input = any> extends JobOptions<Input>, WriteOptions {}
 
 export interface BatchOptions extends WriteOptions {
   /** Also treats a unique key as taken by a job that has succeeded. Every job must have a unique key. */
@@ -69,7 +70,7 @@ export class Raftq {
   submit<Result, Input>(
     definition: JobDefinition<unknown, Result, Input>,
     payload: NoInfer<Input>,
-    { idempotencyKey, signal, ...options }: SubmitOptions = {},
+    { idempotencyKey, signal, ...options }: SubmitOptions<NoInfer<Input>> = {},
   ): Promise<Job<Result>> {
     return this.#submitter.submit(captureRequest({ definition, payload, options }), { idempotencyKey, signal });
   }

@@ -13,6 +13,7 @@ export const JOB_OPTION_NAMES: readonly (keyof JobOptions)[] = [
   "retries",
   "backoff",
   "onFailure",
+  "onFailureJob",
   "delayMs",
   "runAt",
   "unique",
@@ -56,7 +57,15 @@ export type Dependency =
   | { job: JobReference; statuses: readonly AcceptedOutcome[] | "any" }
   | { group: string; statuses?: readonly AcceptedOutcome[] | "any" };
 
-export interface JobOptions {
+/** A definition that accepts `Input`. A property checks its parameter strictly, which the method `with` does not. */
+interface DefinitionFor<Input> {
+  readonly kind: string;
+  readonly with: (payload: Input) => JobRequest;
+}
+
+/** `Input` is the payload type of the job that has these options. */
+// eslint-disable-next-line @typescript-eslint/no-explicit-any -- Options that are declared alone must fit every job.
+export interface JobOptions<Input = any> {
   /** Defaults to `default`. */
   queue?: string | undefined;
   /** A label for listings and the web UI. */
@@ -72,6 +81,11 @@ export interface JobOptions {
    * cancel it, so it blocks its dependents and keeps its unique key. With `error`, the job finishes.
    */
   onFailure?: "bury" | "error" | undefined;
+  /**
+   * The job that the cluster submits after each final failure, including a crash and a missed deadline. A definition gets
+   * the payload of the failed job, and `definition.with(payload)` its own. Its handler finds the failure in `job.inputs()`.
+   */
+  onFailureJob?: DefinitionFor<Input> | JobRequest | undefined;
   delayMs?: number | undefined;
   runAt?: Instant | undefined;
   /** While an unfinished job has this key, a submission returns that job instead of creating a job. */
@@ -144,7 +158,7 @@ export class JobDefinition<Payload = unknown, Result = unknown, Input = Payload>
   ) {}
 
   /** Describes a job for `submitAll`, `submitEach`, `job.all` or a schedule, with copies of the arguments. */
-  with(payload: Input, options: JobOptions = {}): JobRequest<Result> {
+  with(payload: Input, options: JobOptions<Input> = {}): JobRequest<Result> {
     return captureRequest<Result>({ definition: this, payload, options });
   }
 
@@ -157,7 +171,7 @@ export class JobDefinition<Payload = unknown, Result = unknown, Input = Payload>
 /** Defines a kind of job and its default options. A definition belongs to no client, so tests can reuse it. */
 export function defineJob<Payload = unknown, Result = unknown, Input = Payload>(
   kind: string,
-  options: JobOptions & { schema?: PayloadSchema<Input, Payload> } = {},
+  options: JobOptions<NoInfer<Input>> & { schema?: PayloadSchema<Input, Payload> } = {},
 ): JobDefinition<Payload, Result, Input> {
   if (typeof kind !== "string" || kind === "") throw invalid("kind", 'expected a name such as "mail"');
 

@@ -16,15 +16,22 @@ import { instantToMs } from "../times.js";
 import { checkOptionNames, checkRange, invalid } from "../validate.js";
 
 /** A job on its way to the cluster, with the definition's defaults applied. */
-export interface JobDraft extends JobOptions {
+export interface JobDraft extends Omit<JobOptions, "onFailureJob"> {
   readonly kind: string;
   payload: unknown;
   meta: Record<string, unknown>;
+  readonly onFailureJob?: FailureDraft | undefined;
+}
+
+interface FailureDraft extends JobDraft {
+  /** @internal */
+  readonly request: JobRequest;
 }
 
 export interface Submission {
   /** `batch` covers `submitAll`, `submitEach` and the children of a step. */
   readonly operation: "submit" | "batch" | "schedule";
+  /** The submitted jobs, followed by the `onFailureJob` of each job that has one. */
   readonly jobs: readonly JobDraft[];
   /** The caller's own key. A repeated call must be identical, so add nothing to its jobs that varies between calls. */
   readonly idempotencyKey?: string | undefined;
@@ -46,7 +53,7 @@ export function createDraft(request: JobRequest): JobDraft {
 
   const { defaults, kind } = definition;
   // V8 gives each object that adds properties to a leading spread its own hidden class, which makes every read slow.
-  const draft: JobDraft = Object.assign({}, defaults, { kind, payload, meta: {} });
+  const draft = Object.assign({}, defaults, { kind, payload, meta: {} }) as JobDraft;
 
   // A submission's start time replaces the default start time in either form.
   if (options.runAt !== undefined || options.delayMs !== undefined) draft.runAt = draft.delayMs = undefined;
@@ -55,7 +62,29 @@ export function createDraft(request: JobRequest): JobDraft {
   }
   draft.meta = { ...defaults.meta, ...options.meta };
   if (defaults.limits) draft.limits = mergeLimits(defaults.limits, options.limits);
-  return draft;
+
+  const onFailureJob = options.onFailureJob ?? defaults.onFailureJob;
+  return Object.assign(
+    draft,
+    onFailureJob !== undefined && { onFailureJob: createFailureDraft(onFailureJob, payload) },
+  );
+}
+
+function createFailureDraft(job: NonNullable<JobOptions["onFailureJob"]>, payload: unknown): FailureDraft {
+  const request = job instanceof JobDefinition ? job.with(payload) : (job as JobRequest);
+  if (!(request?.definition instanceof JobDefinition)) {
+    throw invalid("onFailureJob", "expected a definition from defineJob(), or definition.with(payload)");
+  }
+
+  const draft = createDraft(request);
+  const option = (["unique", "dependsOn", "onFailureJob"] as const).find((name) => draft[name] !== undefined);
+  if (option) throw invalid("onFailureJob", `"${draft.kind}" has ${option}, which such a job cannot have; remove it`);
+  return Object.assign(draft, { request });
+}
+
+/** Middleware has to see these too, or a failure would be handled without the caller's context. */
+export function withFailureJobs(jobs: readonly JobDraft[]): JobDraft[] {
+  return [...jobs, ...jobs.flatMap((job) => job.onFailureJob ?? [])];
 }
 
 export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
@@ -87,7 +116,9 @@ export function encodeDraft(draft: JobDraft, offsetOf?: OffsetLookup): string {
     ...draft.spec,
   };
 
-  return `${encodeJson(withoutUndefined(fields), "options").slice(0, -1)},"args":${encodeJson(draft.payload, "payload")}}`;
+  const options = encodeJson(withoutUndefined(fields), "options").slice(0, -1);
+  const failureJob = draft.onFailureJob ? `,"on_failure_job":${encodeDraft(draft.onFailureJob)}` : "";
+  return `${options}${failureJob},"args":${encodeJson(draft.payload, "payload")}}`;
 }
 
 /** Whether the job means the same next to the jobs of other callers. Names and group dependencies do not. */

@@ -20,6 +20,7 @@ import {
   type JobDraft,
   type Submission,
   type SubmitMiddleware,
+  withFailureJobs,
 } from "./draft.js";
 import { readSubmission } from "./response.js";
 
@@ -39,6 +40,8 @@ interface BatchItem {
   /** Set if the client rejected the request before sending the batch. */
   outcome?: PromiseRejectedResult;
 }
+
+type PayloadCheck = (draft: JobDraft, request: JobRequest | undefined) => Promise<unknown> | undefined;
 
 export class Submitter {
   readonly middleware: SubmitMiddleware[] = [];
@@ -70,7 +73,7 @@ export class Submitter {
       for (const item of items) {
         try {
           item.draft = createDraft(item.request);
-          const check = checkPayload(item.request.definition.schema, item.draft.payload);
+          const check = checkJob(checkGivenPayload, item.draft, item.request);
           if (check) await check;
         } catch (reason) {
           if (settings.atomic) throw reason;
@@ -98,7 +101,7 @@ export class Submitter {
   async prepareChildren(requests: readonly JobRequest[]): Promise<string[]> {
     const jobs = requests.map((request) => createDraft(request));
     for (const [index, draft] of jobs.entries()) {
-      const check = checkPayload(requests[index]?.definition.schema, draft.payload);
+      const check = checkJob(checkGivenPayload, draft, requests[index]);
       if (check) await check;
     }
 
@@ -110,7 +113,7 @@ export class Submitter {
       });
     return this.#intercept({ operation: "batch", jobs }, async () => {
       for (const [index, draft] of jobs.entries()) {
-        const check = checkDecodedPayload(draft, requests[index]);
+        const check = checkJob(checkDecodedPayload, draft, requests[index]);
         if (check) await check;
       }
       return jobs.map(encode);
@@ -124,10 +127,10 @@ export class Submitter {
   ): Promise<T> {
     return this.api.track(async () => {
       const draft = createDraft(request);
-      const check = checkPayload(request.definition.schema, draft.payload);
+      const check = checkJob(checkGivenPayload, draft, request);
       if (check) await check;
       const checkAndSend = (): Promise<T> =>
-        checkDecodedPayload(draft, request)?.then(() => send(draft)) ?? send(draft);
+        checkJob(checkDecodedPayload, draft, request)?.then(() => send(draft)) ?? send(draft);
       // Each promise costs several calls of the async hooks once the process runs a worker or a tracer.
       if (this.middleware.length === 0) return await checkAndSend();
       return this.#intercept({ operation, idempotencyKey, jobs: [draft] }, checkAndSend);
@@ -135,7 +138,11 @@ export class Submitter {
   }
 
   #intercept<T>(submission: Submission, send: () => Promise<T>): Promise<T> {
-    return runMiddleware<Submission, T>(this.middleware, submission, send);
+    return runMiddleware<Submission, T>(
+      this.middleware,
+      { ...submission, jobs: withFailureJobs(submission.jobs) },
+      send,
+    );
   }
 
   async #sendBatch(items: BatchItem[], settings: BatchSettings): Promise<PromiseSettledResult<Job>[]> {
@@ -151,7 +158,7 @@ export class Submitter {
     for (const item of items) {
       if (!item.draft || item.outcome) continue;
       try {
-        const check = checkDecodedPayload(item.draft, item.request);
+        const check = checkJob(checkDecodedPayload, item.draft, item.request);
         if (check) await check;
         specs.push(encodeDraft(item.draft, offsetOf));
         positions.set(item.request, sent.length);
@@ -183,6 +190,18 @@ export class Submitter {
       ? { status: "fulfilled", value: this.#toJob(result) }
       : { status: "rejected", reason: errorFromWire(result.error) };
   }
+}
+
+/** Applies `check` to a job and its `onFailureJob`. Only an asynchronous schema yields a promise. */
+function checkJob(check: PayloadCheck, draft: JobDraft, request: JobRequest | undefined): Promise<unknown> | undefined {
+  const { onFailureJob } = draft;
+  if (!onFailureJob) return check(draft, request);
+  const checkFailureJob = (): Promise<unknown> | undefined => check(onFailureJob, onFailureJob.request);
+  return check(draft, request)?.then(checkFailureJob) ?? checkFailureJob();
+}
+
+function checkGivenPayload({ payload }: JobDraft, request: JobRequest | undefined): Promise<unknown> | undefined {
+  return checkPayload(request?.definition.schema, payload);
 }
 
 /** Throws if the schema would reject the payload as the worker decodes it. A payload that middleware has replaced is exempt. */

@@ -38,6 +38,8 @@ const FIELD_CHECKS: Record<string, Check> = {
   meta: (value) => fits(value, 16 * 1024),
   retries: (value) => isCount(value, 100_000),
   backoff: (value) => isRecord(value) && Object.values(value).every((ms) => isCount(ms, LEASE_MS)),
+  on_failure_job: (value) =>
+    isRecord(value) && Object.entries(value).every(([field, member]) => FIELD_CHECKS[field]?.(member)),
   timeout_s: (value) => isBetween(value, 0.001, 86_400),
   grace_s: (value) => isBetween(value, 0, 86_400),
 };
@@ -46,6 +48,7 @@ interface Spec extends Partial<Pick<WireJob, "queue" | "name" | "meta">> {
   kind: string;
   args: unknown;
   retries?: number;
+  on_failure_job?: Spec;
   timeout_s?: number;
 }
 
@@ -201,6 +204,7 @@ function findObstacle({ spec, timesOutAt }: InlineJob, item: LeaseItem): string 
   if (!fits(item.result, MAX_VALUE_BYTES)) return "has a large result";
   if (item.outcome !== "failure") return undefined;
   if (item.retryable && spec.retries) return `has failed with retries left (${item.summary})`;
+  if (spec.on_failure_job) return `has failed and has an onFailureJob (${item.summary})`;
   return PLAIN_REASONS.includes(item.fail_reason ?? "") ? undefined : `has failed with the reason ${item.fail_reason}`;
 }
 

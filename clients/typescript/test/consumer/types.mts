@@ -43,6 +43,14 @@ export const greeting: string = await welcome((await startNode()).raftq);
 raftq.worker().handle(greet, ({ name }) => name);
 export const { paused } = await raftq.request<{ paused: boolean }>("GET", "/v1/queues");
 
+defineJob<{ n: number; m: number }>("larger", { onFailureJob: square });
+defineJob("inferred", { schema: dateSchema, onFailureJob: remind });
+await raftq.submit(square, { n: 2 }, { onFailureJob: remind.with("2030-01-01") });
+// @ts-expect-error The job that handles the failure needs more than this payload has.
+defineJob<{ n?: number }>("smaller", { onFailureJob: square });
+// @ts-expect-error The job that handles the failure expects another payload.
+await raftq.submit(square, { n: 2 }, { onFailureJob: remind });
+
 // @ts-expect-error The status does not exist.
 raftq.listJobs({ status: "done" });
 // @ts-expect-error The payload has the wrong type.
