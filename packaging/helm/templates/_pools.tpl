@@ -30,16 +30,34 @@ A pool with `replicas: 0` has no objects.
 {{- $grace := max 0 (sub $pod.spec.terminationGracePeriodSeconds $margin) }}
 
 {{- if $runsCommands }}
-  {{- $args := list (printf "--queue=%s" (join "," .pool.queues)) (printf "--slots=%d" (int .pool.slots)) "--scratch-dir=/tmp/raftq" (printf "--grace=%ds" $grace) }}
-  {{- $given := join " " $worker.args }}
-  {{- if .pool.autoscaling }}
-    {{- $capacity := include "raftq.capacity" (dict "part" .part "pool" .pool "worker" $worker) | fromJson }}
-    {{- $args = concat $args (list (printf "--cores=%s" $capacity.cores) (printf "--ram=%s" $capacity.ram_mb) (printf "--disk=%s" $capacity.disk_mb)) }}
-  {{- else if and .pool.scratch (not (regexMatch "(^| )--disk" $given)) }}
-    {{- /* The volume reports the host's free space, but the pod is evicted if it exceeds the size limit. */}}
-    {{- $args = append $args (printf "--disk=%s" (include "raftq.megabytes" .pool.scratch)) }}
+  {{- $given := list }}
+  {{- range $worker.args }}{{ $given = append $given (regexFind "^(--[a-z-]+|-[a-z])" .) }}{{ end }}
+  {{- range $flag, $setting := dict "--queue" "queues" "-q" "queues" "--slots" "slots" }}
+    {{- if has $flag $given }}
+      {{- fail (printf "cannot create %s: the chart passes %s itself; remove it from args, and set %s instead" $.part $flag $setting) }}
+    {{- end }}
   {{- end }}
-  {{- $_ := set $worker "args" (concat $args $worker.args) }}
+
+  {{- $defaults := dict "--scratch-dir" "/tmp/raftq" "--grace" (printf "%ds" $grace) }}
+  {{- if .pool.autoscaling }}
+    {{- range list "--cores" "--ram" "--disk" "--kinds" "--max-time" }}
+      {{- if has . $given }}
+        {{- fail (printf "cannot autoscale %s: KEDA would not know of %s; remove it from args, and limit a pod with resources and scratch" $.part .) }}
+      {{- end }}
+    {{- end }}
+    {{- $capacity := include "raftq.capacity" (dict "part" .part "pool" .pool "worker" $worker) | fromJson }}
+    {{- $_ := merge $defaults (dict "--cores" $capacity.cores "--ram" $capacity.ram_mb "--disk" $capacity.disk_mb) }}
+  {{- else if .pool.scratch }}
+    {{- /* The volume reports the host's free space, but the pod is evicted if it exceeds the size limit. */}}
+    {{- $_ := set $defaults "--disk" (include "raftq.megabytes" .pool.scratch) }}
+  {{- end }}
+
+  {{- /* `raftq worker` rejects a repeated flag. */}}
+  {{- $args := list (printf "--queue=%s" (join "," .pool.queues)) (printf "--slots=%d" (int .pool.slots)) }}
+  {{- range $flag, $value := $defaults }}
+    {{- if not (has $flag $given) }}{{ $args = append $args (printf "%s=%s" $flag $value) }}{{ end }}
+  {{- end }}
+  {{- $_ := set $worker "args" (concat $args ($worker.args | default list)) }}
 {{- else }}
   {{- $settings := list }}
   {{- range $name, $value := dict "POOL_QUEUES" (join "," .pool.queues) "POOL_SLOTS" (int .pool.slots) "POOL_GRACE_SECONDS" $grace }}
@@ -63,9 +81,6 @@ The worker and KEDA must agree on which jobs fit, so both get these figures inst
 {{- $amounts := merge dict (dig "resources" "limits" dict .worker) (dig "resources" "requests" dict .worker) }}
 {{- if not (and $amounts.cpu $amounts.memory .pool.scratch) }}
   {{- fail (printf "cannot autoscale %s: KEDA must know which jobs fit a pod; set cpu and memory in resources, and scratch" .part) }}
-{{- end }}
-{{- with regexFind "--(cores|ram|disk|kinds|queue)\\b" (join " " .pool.args) }}
-  {{- fail (printf "cannot autoscale %s: KEDA would not know of %s; remove it from args, and set resources, scratch or queues instead" $.part .) }}
 {{- end }}
 {{- $cpu := toString $amounts.cpu }}
 {{- $cores := divf (trimSuffix "m" $cpu) (ternary 1000 1 (hasSuffix "m" $cpu)) }}
