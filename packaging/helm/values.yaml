@@ -70,6 +70,20 @@ worker:
 # More pools, by name. Each takes the settings of `worker`, with the defaults shown there, and requires `queues`.
 pools: {}
 
+# The relays that submit the jobs in your databases' outbox tables, by name: docs/operations/kubernetes.md, "Relays"
+relays: {}
+#  shop:
+#    # Required: the secret with the database's URL, and the user and the queues of your application.
+#    databaseSecret: { name: shop-database, key: url }
+#    token: { user: shop }
+#    queues: [default]
+#    replicas: 1        # one is active, and the others stand by
+#    resources:
+#      requests: { cpu: 50m, memory: 64Mi }
+#      limits: { memory: 256Mi }
+#    # Merged into the relay's pod template, whose container is named `relay`.
+#    podTemplate: {}
+
 backup:
   enabled: true
   schedule: "7 * * * *"

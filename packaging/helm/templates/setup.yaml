@@ -1,7 +1,7 @@
 {{- $name := include "raftq.name" . }}
 {{- $setup := dict "root" . "part" "setup" }}
-# Certificates and tokens are created in the cluster, and kept in secrets: one each for the nodes, for administrators, for each pool
-# and for monitoring. A job runs for each revision, and a weekly one renews the certificates, which the nodes then reload.
+# Certificates and tokens are created in the cluster, and kept in secrets: one each for the nodes, for administrators, for each pool and
+# relay, and for monitoring. A job runs for each revision, and a weekly one renews the certificates, which the nodes then reload.
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -71,6 +71,9 @@ spec:
 {{- range $part, $pool := include "raftq.pools" . | fromJson }}
 {{- $_ := set $tokens $part (merge (dict "queues" $pool.queues) ($pool.token | default dict) (dict "user" $part "roles" (list "work"))) }}
 {{- $isMonitored = or $isMonitored $pool.autoscaling }}
+{{- end }}
+{{- range $part, $relay := include "raftq.relays" . | fromJson }}
+{{- $_ := set $tokens $part (dict "user" $relay.token.user "roles" (list "submit") "queues" $relay.queues) }}
 {{- end }}
 {{- if $isMonitored }}{{ $_ := set $tokens "monitor" (dict "user" "monitor" "roles" (list "read") "queues" (list "*")) }}{{ end }}
 {{- toJson $tokens }}
