@@ -1,4 +1,5 @@
 import { closedError, hasCode } from "./errors.js";
+import { OutboxWaiter } from "./outbox-waiter.js";
 import { checkWrite } from "./scope.js";
 import { pause, withLinkedController } from "./signals.js";
 import { monotonicNow } from "./timers.js";
@@ -13,6 +14,7 @@ const SUBMISSION_ROUTE = /^\/v1\/(jobs|signals|jobs\/\d+\/(signals|rerun))(\?|$)
 /** Applies the client's deadline to each call, and tracks the calls that `close` must wait for or abort. */
 export class Api {
   readonly waiter: JobWaiter = new JobWaiter(this);
+  readonly outboxWaiter: OutboxWaiter = new OutboxWaiter(this);
   readonly #pending = new Set<Promise<unknown>>();
   readonly #closing = new AbortController();
   readonly #queue: RequestQueue;

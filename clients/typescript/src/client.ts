@@ -7,6 +7,7 @@ import { type Declarations, deploy, type DeployChange, type DeployOptions } from
 import { Group } from "./group.js";
 import { Job, type JobInfo, type SignalRecipient } from "./job.js";
 import { countJobs, type JobSelection, listJobs, type ListOptions } from "./listing.js";
+import { type Database, insertJobs, OutboxJob } from "./outbox.js";
 import { type RequestOptions, sendRequest } from "./request.js";
 import { Schedules } from "./schedules.js";
 import type { SubmitMiddleware } from "./submit/draft.js";
@@ -34,6 +35,7 @@ export interface BatchOptions extends WriteOptions {
 }
 
 type JobOf<Request> = Request extends JobRequest<infer Result> ? Job<Result> : never;
+type OutboxJobOf<Request> = Request extends JobRequest<infer Result> ? OutboxJob<Result> : never;
 
 /** A client for one cluster. Share one client within a process, so that concurrent submissions share requests. */
 export class Raftq {
@@ -92,6 +94,35 @@ export class Raftq {
   ): Promise<{ -readonly [Index in keyof Requests]: PromiseSettledResult<JobOf<Requests[Index]>> }> {
     checkOptionNames(options, BATCH_OPTION_NAMES);
     return (await this.#submitter.submitBatch(requests, { ...options, atomic: false })) as never;
+  }
+
+  /**
+   * Inserts a job into the outbox on the caller's PostgreSQL connection, without contacting the cluster. `raftq relay`
+   * submits the job exactly once if the transaction commits.
+   */
+  async submitIn<Result, Input>(
+    database: Database,
+    definition: JobDefinition<unknown, Result, Input>,
+    payload: NoInfer<Input>,
+    options: JobOptions<NoInfer<Input>> = {},
+  ): Promise<OutboxJob<Result>> {
+    const request = captureRequest({ definition, payload, options });
+    const [id] = await this.#submitter.prepareList("submit", [request], (jobs) => insertJobs(database, jobs));
+    return new OutboxJob(this.#api, id as string);
+  }
+
+  /** Like `submitIn` for up to 10,000 jobs, in one statement. The cluster accepts or rejects each job separately. */
+  async submitAllIn<const Requests extends readonly JobRequest[]>(
+    database: Database,
+    requests: Requests,
+  ): Promise<{ -readonly [Index in keyof Requests]: OutboxJobOf<Requests[Index]> }> {
+    const ids = await this.#submitter.prepareList("batch", requests, (jobs) => insertJobs(database, jobs));
+    return ids.map((id) => new OutboxJob(this.#api, id)) as never;
+  }
+
+  /** Returns the handle that has this `id`, without sending a request. */
+  outboxJob<Result = unknown>(id: string): OutboxJob<Result> {
+    return new OutboxJob(this.#api, id);
   }
 
   /** Returns a handle to an existing job, without sending a request. */

@@ -21,6 +21,7 @@ export type ErrorCode =
   | "invalid"
   | "job_failed"
   | "no_leader"
+  | "no_outbox"
   | "no_space"
   | "not_cancelable"
   | "not_final"

@@ -4,7 +4,7 @@ import type { Api } from "./api.js";
 import type { FinalStatus } from "./definition.js";
 import { withQuery } from "./request.js";
 import { type JobOutcome, readOutcomes } from "./results.js";
-import { knownJobId, runningJobId } from "./running-job.js";
+import { knownJobId, sendAsRunningJob } from "./running-job.js";
 import { pause } from "./signals.js";
 import { Call } from "./transport/call.js";
 import type { CallOptions } from "./transport/options.js";
@@ -57,7 +57,9 @@ export class Group {
 
   /** Starts a new, empty batch. The previous batch keeps its jobs and callbacks. */
   async startBatch({ signal }: CallOptions = {}): Promise<void> {
-    await this.#api.send(new Call("POST", `${this.#path}/batches`, { body: "{}", parentJob: runningJobId() }), signal);
+    await sendAsRunningJob((parentJob) =>
+      this.#api.send(new Call("POST", `${this.#path}/batches`, { body: "{}", parentJob }), signal),
+    );
   }
 
   /** Waits until no member can run without a user's action. A failed member causes no error, so check `outcome`. */

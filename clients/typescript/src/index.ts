@@ -28,6 +28,7 @@ export type {
   StreamOptions,
 } from "./job.js";
 export type { JobSelection, ListOptions } from "./listing.js";
+export type { Database, OutboxJob } from "./outbox.js";
 export type { RequestOptions } from "./request.js";
 export type { JobOutcome } from "./results.js";
 export type { ScheduleInfo, ScheduleOptions, Schedules, ScheduleTiming } from "./schedules.js";

@@ -148,25 +148,10 @@ export class Job<Result = unknown> {
   }
 
   /** Waits for the job or its last continuation. Throws `JobFailedError` if that job fails after all retries or is canceled. */
-  async result(options: ResultOptions = {}): Promise<Result> {
-    checkOptionNames(options, ["timeoutMs", "signal"]);
-    const { timeoutMs = Infinity, signal } = options;
-    checkRange("timeoutMs", timeoutMs, 0, Infinity);
-
-    // Only a timeout needs a controller.
-    if (timeoutMs > MAX_TIMER_MS) return this.#awaitResult(signal);
-    return withLinkedController([signal], async (controller) => {
-      const expire = (): void => {
-        const message = `cannot get the result of job ${this.id}: it did not finish within ${timeoutMs} ms; wait again or cancel the job`;
-        controller.abort(new RaftqError("wait_timeout", message));
-      };
-      const timer = setTimeout(expire, timeoutMs);
-      try {
-        return await this.#awaitResult(controller.signal);
-      } finally {
-        clearTimeout(timer);
-      }
-    });
+  result(options: ResultOptions = {}): Promise<Result> {
+    const describe = (ms: number): string =>
+      `cannot get the result of job ${this.id}: it did not finish within ${ms} ms; wait again or cancel the job`;
+    return withWaitTimeout(options, describe, (signal) => this.#awaitResult(signal));
   }
 
   /**
@@ -174,7 +159,7 @@ export class Job<Result = unknown> {
    * finished, has failed or is on hold, or is stuck behind such a job.
    */
   async *watch({ signal }: CallOptions = {}): AsyncGenerator<JobInfo<Result>, void> {
-    const read = (id: number): Promise<WireJob> => this.#api.sendPatiently<WireJob>(readCall(id), signal);
+    const read = (id: number): Promise<WireJob> => this.#readAwaited(id, JOB_INFO_FIELDS, signal);
     let job: WireJob | undefined = await read(this.id);
     while (job) {
       job = await followContinuations(job, read);
@@ -203,7 +188,8 @@ export class Job<Result = unknown> {
   }
 
   async info({ signal }: CallOptions = {}): Promise<JobInfo<Result>> {
-    return toJobInfo(await this.#api.send<WireJob>(readCall(this.id), signal));
+    const call = new Call("GET", `/v1/jobs/${this.id}?fields=${JOB_INFO_FIELDS}`);
+    return toJobInfo(await this.#api.send<WireJob>(call, signal));
   }
 
   async logs({ signal }: CallOptions = {}): Promise<LogLine[]> {
@@ -282,10 +268,15 @@ export class Job<Result = unknown> {
       }
 
       // Progress does not change the job's version and ends no long poll. The next poll returns a newer version.
-      const call = new Call("GET", `/v1/jobs/${job.id}?fields=version,progress`);
-      const { version, progress } = await this.#api.sendPatiently<Pick<WireJob, "version" | "progress">>(call, signal);
+      const { version, progress } = await this.#readAwaited(job.id, "version,progress", signal);
       if (version === job.version && !isDeepStrictEqual(progress, job.progress)) return { ...job, progress };
     }
+  }
+
+  /** Unlike a plain read, this route also finds a job that its success has just removed. */
+  async #readAwaited(id: number, fields: string, signal: AbortSignal | undefined): Promise<WireJob> {
+    const call = new Call("GET", `/v1/jobs/${id}/wait?fields=${fields}`);
+    return (await this.#api.sendPatiently<{ job: WireJob }>(call, signal)).job;
   }
 
   /** Waits briefly for the job's next version, and returns `undefined` if the job does not change. */
@@ -305,6 +296,34 @@ export class Job<Result = unknown> {
     const { id: jobId, state, status, fail_reason: reason } = job;
     throw new JobFailedError({ jobId, state, status, reason, error, summary });
   }
+}
+
+/**
+ * Runs `wait` with a signal that also aborts at the timeout, with a `wait_timeout` error.
+ * @internal
+ */
+export async function withWaitTimeout<T>(
+  options: ResultOptions,
+  describeTimeout: (timeoutMs: number) => string,
+  wait: (signal: AbortSignal | undefined) => Promise<T>,
+): Promise<T> {
+  checkOptionNames(options, ["timeoutMs", "signal"]);
+  const { timeoutMs = Infinity, signal } = options;
+  checkRange("timeoutMs", timeoutMs, 0, Infinity);
+
+  // Only a timeout needs a controller.
+  if (timeoutMs > MAX_TIMER_MS) return wait(signal);
+  return withLinkedController([signal], async (controller) => {
+    const timer = setTimeout(
+      () => controller.abort(new RaftqError("wait_timeout", describeTimeout(timeoutMs))),
+      timeoutMs,
+    );
+    try {
+      return await wait(controller.signal);
+    } finally {
+      clearTimeout(timer);
+    }
+  });
 }
 
 /** @internal */
@@ -337,10 +356,6 @@ export function toRecipient<Result>(job: Job<Result>, response: WireSignalResult
     process.emitWarning(new RaftqError("job_failed", message, { details: { id: job.id } }));
   }
   return Object.assign(job, { state: response.state, streamAfter: response.stream_after });
-}
-
-function readCall(id: number): Call {
-  return new Call("GET", `/v1/jobs/${id}?fields=${JOB_INFO_FIELDS}`);
 }
 
 /** Returns the latest job of a workflow. */

@@ -1,10 +1,24 @@
 /** Identifies the job that submits other jobs, so that the callbacks of its batch also wait for them. */
 
 import { scope } from "./scope.js";
+import type { Sender } from "./sender.js";
 import { invalid } from "./validate.js";
 
+/** Sends a submission in the name of the running job, if there is one. A handler's job does not end before the response. */
+export function sendAsRunningJob<T>(send: (parentJob: number | undefined) => Promise<T>): Promise<T> {
+  const response = send(runningJobId());
+  currentSender()?.track(response);
+  return response;
+}
+
+/** Returns the job of the current handler, unless it has ended. A pool or a timer can keep the scope of such a job. */
+function currentSender(): Sender | undefined {
+  const sender = scope.getStore()?.sender;
+  return sender?.hasEnded ? undefined : sender;
+}
+
 /** Returns the ID of the current handler's job, or else of the job whose command runs this process. */
-export function runningJobId(): number | undefined {
+function runningJobId(): number | undefined {
   const id = knownJobId();
   if (id !== undefined) return id;
 
@@ -17,6 +31,6 @@ export function runningJobId(): number | undefined {
 
 /** Like `runningJobId`, for a read. In a run of a schedule, a group's name means that run's batch. */
 export function knownJobId(): number | undefined {
-  const id = scope.getStore()?.jobId?.() ?? Number(process.env.RAFTQ_JOB_ID);
+  const id = currentSender()?.id ?? Number(process.env.RAFTQ_JOB_ID);
   return Number.isSafeInteger(id) && id > 0 ? id : undefined;
 }

@@ -2,12 +2,12 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { RaftqError } from "./errors.js";
+import type { Sender } from "./sender.js";
 import type { StepAction } from "./workflow/action.js";
 import type { HandlerScope } from "./workflow/unwinding.js";
 
 interface Scope {
-  /** Returns `undefined` once the job has ended, because a pool or a timer can keep its scope. */
-  jobId: (() => number | undefined) | undefined;
+  sender: Sender | undefined;
   /** Undefined in middleware and in the client's code. */
   owner: HandlerScope | StepAction | undefined;
   /** Set while a handler is only being compared with its history. */
@@ -25,7 +25,7 @@ export function currentOwner(): Scope["owner"] {
 /** Runs `action` as the code of `owner`, within the current job. */
 export function runAs<T>(owner: Scope["owner"], action: () => T): T {
   const store = scope.getStore();
-  return scope.run({ jobId: store?.jobId, owner, isCheck: store?.isCheck }, action);
+  return scope.run({ sender: store?.sender, owner, isCheck: store?.isCheck }, action);
 }
 
 /** Throws if the calling code must not send a write. A signal counts as a submission. */

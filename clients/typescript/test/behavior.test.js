@@ -387,7 +387,7 @@ test("stop_worker_fails_only_the_at_most_once_job_that_it_interrupts", async (t)
   const { status, attempts } = await unstarted.info();
   assert.equal(status, "queued");
   assert.equal(attempts, 0);
-  assert.equal((await raftq.submit(task, 1, { unique, onConflict: "retry_failed" })).outcome, "existing");
+  await assert.rejects(raftq.submit(task, 1, { unique }), { code: "conflict" });
 });
 
 test("stop_worker_releases_only_jobs_whose_handlers_returned", async (t) => {
@@ -426,13 +426,15 @@ test("wait_for_an_unfinished_job_ends_on_timeout_abort_or_close", async (t) => {
   await assert.rejects(raftq.submit(task), { code: "closed" });
 });
 
-test("remove_on_success_or_delete_makes_the_job_not_found", async (t) => {
+test("remove_on_success_or_delete_leaves_only_a_result_for_waits", async (t) => {
   const { raftq, task, work } = setUp(t);
   const [deleted, removed] = await raftq.submitAll([task.with(1), task.with(2)]);
   await deleted.delete();
-  work(() => null, { removeOnSuccess: true });
+  work(() => "done", { removeOnSuccess: true });
   await assert.rejects(raftq.job(deleted.id).info(), { code: "not_found" });
-  await assert.rejects(removed.result(), { code: "not_found" });
+  assert.equal(await removed.result(), "done");
+  assert.deepEqual(await Array.fromAsync(removed.watch(), (info) => info.result), ["done"]);
+  await assert.rejects(removed.info(), { code: "not_found" });
 });
 
 test("use_middleware_wraps_in_order_and_passes_meta", async (t) => {

@@ -19,8 +19,8 @@ import { until } from "./support/until.js";
 
 const task = defineJob("task");
 const JOB = { id: 1, version: 1, status: "success", ops: [{ history: [], result: 7 }], outcome: { result: 7 } };
-/** Serves as a job, a list of jobs and a group. */
-const SUCCEEDED = JSON.stringify({ ...JOB, jobs: [JOB], settled: true, counts: { waiting: 0 } });
+/** Serves as a job, a wait, a list of jobs and a group. */
+const SUCCEEDED = JSON.stringify({ ...JOB, job: JOB, jobs: [JOB], settled: true, counts: { waiting: 0 } });
 
 function connect(t, servers, options = {}) {
   const raftq = new Raftq({ servers, timeoutMs: 60_000, ...options });

@@ -3,6 +3,7 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { test } from "node:test";
 import { defineJob, Raftq } from "raftq";
 import { TestRaftq } from "raftq/testing";
+import { createClusterBackend } from "../dist/backend.js";
 import { knownJobId } from "../dist/running-job.js";
 import { startCluster } from "./support/cluster.js";
 
@@ -23,6 +24,30 @@ test("a callback waits for a member that a handler submits", async (t) => {
   await running;
 
   assert.equal((await callback.info()).status, "blocked");
+  await raftq.close();
+});
+
+test("a job ends only after the submissions that its handler did not await", async (t) => {
+  const cluster = await startCluster();
+  t.after(() => cluster.stop());
+  // The worker has its own connections, on which an outcome could overtake the submissions.
+  const backend = createClusterBackend({ servers: cluster.servers });
+  const send = backend.transport.send.bind(backend.transport);
+  const raftq = new Raftq({ timeoutMs: 60_000 }, backend);
+  const [parent, child, probe] = ["parent", "child", "probe"].map((kind) => defineJob(kind));
+  const [, probeJob] = await raftq.submitAll([parent.with(null), probe.with(null)]);
+  backend.transport.send = async (call, ...rest) => {
+    // The second job starts after the first handler has returned, and its outcome is reported later.
+    if (call.settings.parentJob) await probeJob.result();
+    return send(call, ...rest);
+  };
+  const { promise: submissions, resolve } = Promise.withResolvers();
+  const worker = raftq.worker({ concurrency: 2 }).handle(probe, () => null);
+  worker.handle(parent, () => resolve(Promise.all([raftq.submit(child, 1), raftq.submitAll([child.with(2)])])));
+
+  void worker.run();
+
+  await assert.doesNotReject(submissions);
   await raftq.close();
 });
 

@@ -29,7 +29,7 @@ interface FailureDraft extends JobDraft {
 }
 
 export interface Submission {
-  /** `batch` covers `submitAll`, `submitEach` and the children of a step. */
+  /** `batch` covers `submitAll`, `submitEach`, `submitAllIn` and the children of a step. */
   readonly operation: "submit" | "batch" | "schedule";
   /** The submitted jobs, followed by the `onFailureJob` of each job that has one. */
   readonly jobs: readonly JobDraft[];

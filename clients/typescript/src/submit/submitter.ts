@@ -7,7 +7,7 @@ import { messageOf } from "../errors.js";
 import { Job } from "../job.js";
 import { copyJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
-import { runningJobId } from "../running-job.js";
+import { sendAsRunningJob } from "../running-job.js";
 import { checkWrite } from "../scope.js";
 import { Call } from "../transport/call.js";
 import { invalid } from "../validate.js";
@@ -59,7 +59,7 @@ export class Submitter {
       checkWrite(true);
       const [result] =
         idempotencyKey === undefined && isMergeable(draft)
-          ? [await this.#batchers.submit(spec, settings.signal, runningJobId())]
+          ? [await sendAsRunningJob((parentJob) => this.#batchers.submit(spec, settings.signal, parentJob))]
           : ((await this.#post(`{"jobs":[${spec}]}`, 1, settings)) as [SubmitResult]);
       if (!result.ok) throw errorFromWire(result.error);
       return this.#toJob<Result>(result);
@@ -99,24 +99,35 @@ export class Submitter {
 
   /** Returns the specs of a step's children, which a lease call submits. */
   async prepareChildren(requests: readonly JobRequest[]): Promise<string[]> {
+    const positions = new Map(requests.map((request, position) => [request, position]));
+    const encodeAll = (jobs: readonly JobDraft[]): string[] =>
+      jobs.map((draft, index) =>
+        encodeDraft(draft, (request) => {
+          const offset = (positions.get(request) ?? index) - index;
+          return offset < 0 ? offset : undefined;
+        }),
+      );
+    return await this.prepareList("batch", requests, encodeAll);
+  }
+
+  /** Passes the jobs to `send` after validation and middleware, unless any of them is invalid. */
+  async prepareList<T>(
+    operation: Submission["operation"],
+    requests: readonly JobRequest[],
+    send: (jobs: readonly JobDraft[]) => T | Promise<T>,
+  ): Promise<T> {
     const jobs = requests.map((request) => createDraft(request));
     for (const [index, draft] of jobs.entries()) {
       const check = checkJob(checkGivenPayload, draft, requests[index]);
       if (check) await check;
     }
 
-    const positions = new Map(requests.map((request, position) => [request, position]));
-    const encode = (draft: JobDraft, index: number): string =>
-      encodeDraft(draft, (request) => {
-        const offset = (positions.get(request) ?? index) - index;
-        return offset < 0 ? offset : undefined;
-      });
-    return this.#intercept({ operation: "batch", jobs }, async () => {
+    return this.#intercept({ operation, jobs }, async () => {
       for (const [index, draft] of jobs.entries()) {
         const check = checkJob(checkDecodedPayload, draft, requests[index]);
         if (check) await check;
       }
-      return jobs.map(encode);
+      return send(jobs);
     });
   }
 
@@ -177,8 +188,10 @@ export class Submitter {
   }
 
   async #post(body: string, count: number, { idempotencyKey, signal }: WriteSettings): Promise<SubmitResult[]> {
-    const call = new Call("POST", "/v1/jobs", { body, key: idempotencyKey, parentJob: runningJobId() });
-    return readSubmission(await this.api.dispatch(call, signal), count);
+    const response = await sendAsRunningJob((parentJob) =>
+      this.api.dispatch(new Call("POST", "/v1/jobs", { body, key: idempotencyKey, parentJob }), signal),
+    );
+    return readSubmission(response, count);
   }
 
   #toJob<Result>(submitted: Submitted): Job<Result> {

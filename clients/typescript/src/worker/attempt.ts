@@ -8,6 +8,7 @@ import { checkStorable, encodeJson, toWellFormedJson } from "../json.js";
 import { runMiddleware } from "../middleware.js";
 import { withQuery } from "../request.js";
 import { type JobOutcome, readOutcomes } from "../results.js";
+import { Sender } from "../sender.js";
 import type { Submitter } from "../submit/submitter.js";
 import { monotonicNow } from "../timers.js";
 import { Call } from "../transport/call.js";
@@ -224,6 +225,7 @@ export class Attempt implements ActiveJob {
   async execute(registration: Registration | undefined, middleware: readonly WorkerMiddleware[]): Promise<Outcome> {
     const { steps, final_run } = this.#grant.job;
     const { backoffs, started, undoing } = this.#grant.replay;
+    const sender = new Sender(this.id);
     this.#registration = registration;
     try {
       if (steps) this.#history = await this.#readHistory(steps);
@@ -235,8 +237,7 @@ export class Attempt implements ActiveJob {
         this.#abandonHandler = resolve;
         const run = (): Promise<unknown> =>
           runMiddleware(middleware, this as ActiveJob, () => this.#callHandler(registration));
-        const jobId = (): number | undefined => (this.#finished ? undefined : this.id);
-        const result = scope.run({ jobId, owner: undefined, isCheck: this.#session.isCheck }, run);
+        const result = scope.run({ sender, owner: undefined, isCheck: this.#session.isCheck }, run);
         const passive = this.#run?.passive;
         if (passive) this.#scope.catchRejections(() => undefined);
         if (passive) passive.watch(result);
@@ -254,6 +255,8 @@ export class Attempt implements ActiveJob {
     } catch (error) {
       return this.#abortReason || hasCode(error, "stale_lease", "not_found") ? UNSTARTED : this.#toFailure(error);
     } finally {
+      const submissions = sender.end();
+      if (submissions) await submissions;
       this.#finished = true;
     }
   }

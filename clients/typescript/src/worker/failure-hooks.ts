@@ -11,7 +11,7 @@ export class FailureHooks {
     const hookCall = Symbol();
     this.#running.add(hookCall);
     try {
-      await scope.run({ jobId: undefined, owner: undefined, hookCall }, hook);
+      await scope.run({ sender: undefined, owner: undefined, hookCall }, hook);
     } finally {
       this.#forget(hookCall);
     }

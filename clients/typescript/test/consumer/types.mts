@@ -51,6 +51,12 @@ defineJob<{ n?: number }>("smaller", { onFailureJob: square });
 // @ts-expect-error The job that handles the failure expects another payload.
 await raftq.submit(square, { n: 2 }, { onFailureJob: remind });
 
+declare const database: { query(text: string, values?: unknown[]): Promise<{ rows: unknown[] }> };
+(await (await raftq.submitIn(database, square, { n: 2 })).result()) satisfies number;
+(await (await raftq.submitAllIn(database, [remind.with("2030-01-01")]))[0].result()) satisfies string;
+// @ts-expect-error The payload has the wrong type.
+await raftq.submitIn(database, square, { n: "2" });
+
 // @ts-expect-error The status does not exist.
 raftq.listJobs({ status: "done" });
 // @ts-expect-error The payload has the wrong type.
