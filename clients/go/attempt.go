@@ -188,6 +188,7 @@ func (a *attempt) supervise() (leaseCall, error) {
 	go func() {
 		outcome := a.runWorkflow(ctx, &recordLease)
 		onReturn()
+		a.task.sender.end()
 		outcomes <- outcome
 	}()
 

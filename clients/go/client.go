@@ -15,6 +15,8 @@ type Client struct {
 	jobSubmits jobBatchers
 	waiter     *jobWaiter
 	middleware []SubmitMiddleware
+	// outboxPolls has an element for each open poll.
+	outboxPolls chan struct{}
 }
 
 // NewClient validates the configuration and returns a client. The first call opens the first connection.
@@ -27,10 +29,11 @@ func NewClient(config Config) (*Client, error) {
 		return nil, err
 	}
 	return &Client{
-		transport:  transport,
-		submits:    newSubmitBatcher(transport, ""),
-		waiter:     &jobWaiter{transport: transport},
-		middleware: slices.Clone(config.Middleware),
+		transport:   transport,
+		submits:     newSubmitBatcher(transport, ""),
+		waiter:      &jobWaiter{transport: transport},
+		middleware:  slices.Clone(config.Middleware),
+		outboxPolls: make(chan struct{}, maxOutboxPolls),
 	}, nil
 }
 

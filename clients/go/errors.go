@@ -21,6 +21,8 @@ const (
 	ErrUnreachable ErrorCode = "unreachable"
 	// ErrUnexpectedResponse means that the response did not come from raftq, but for example from a proxy.
 	ErrUnexpectedResponse ErrorCode = "unexpected_response"
+	// ErrNoOutbox means that the database has no table raftq_outbox, which `raftq relay` creates.
+	ErrNoOutbox ErrorCode = "no_outbox"
 
 	ErrAborted       ErrorCode = "aborted"
 	ErrBusy          ErrorCode = "busy"

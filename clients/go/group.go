@@ -57,7 +57,9 @@ func (c *Client) GroupInfo(ctx context.Context, name string) (*GroupInfo, error)
 // StartBatch starts a new, empty batch, so that a job can depend on a group that may get no members. The previous batch
 // keeps its jobs and callbacks.
 func (c *Client) StartBatch(ctx context.Context, group string) error {
-	start := request{method: http.MethodPost, path: groupPath(group) + "/batches", body: []byte("{}"), parentJob: runningJob(ctx)}
+	job, release := holdRunningJob(ctx)
+	defer release()
+	start := request{method: http.MethodPost, path: groupPath(group) + "/batches", body: []byte("{}"), parentJob: job}
 	return c.transport.do(ctx, start, nil)
 }
 

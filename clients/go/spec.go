@@ -1,6 +1,7 @@
 package raftq
 
 import (
+	"encoding/json"
 	"fmt"
 	"maps"
 	"slices"
@@ -24,6 +25,7 @@ type Spec struct {
 	BackoffBase  time.Duration
 	BackoffMax   time.Duration
 	OnFailure    FailurePolicy
+	OnFailureJob *Spec
 	Lease        time.Duration
 	TimeLimit    time.Duration
 	GracePeriod  time.Duration // A negative value means no grace period.
@@ -146,6 +148,14 @@ func (s Spec) MarshalJSON() ([]byte, error) {
 		fields["meta"] = s.Meta
 	}
 
+	if s.OnFailureJob != nil {
+		encoded, err := s.OnFailureJob.encodeAsFailureJob()
+		if err != nil {
+			return nil, fmt.Errorf("OnFailureJob: %w", err)
+		}
+		fields["on_failure_job"] = json.RawMessage(encoded)
+	}
+
 	maps.Copy(fields, s.Fields)
 	for _, name := range []string{"args", "meta"} {
 		if value, found := fields[name]; found {
@@ -184,6 +194,10 @@ func (s Spec) clone() Spec {
 	meta := make(map[string]any, len(s.Meta))
 	maps.Copy(meta, s.Meta)
 	s.Meta = meta
+	if s.OnFailureJob != nil {
+		failureJob := s.OnFailureJob.clone()
+		s.OnFailureJob = &failureJob
+	}
 	return s
 }
 

@@ -4,9 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"os"
 	"slices"
-	"strconv"
 )
 
 // A Batch is a list of jobs that are submitted in one request.
@@ -50,7 +48,8 @@ type SubmitFunc func(ctx context.Context, batch *Batch) ([]SubmitResult, error)
 
 // A SubmitMiddleware wraps every submission, and runs in the caller's goroutine before any merging. A single job appears
 // as a batch of one. The middleware can change the batch, in which every [Spec.Meta] is a non-nil copy.
-// The children of a step appear as an atomic batch with empty results, because they are submitted later.
+// The results are empty for jobs that are submitted later: those of [Client.SubmitTx], the children of a step, and the jobs of
+// [OnFailureJob]. The last two appear as their own atomic batches.
 type SubmitMiddleware func(next SubmitFunc) SubmitFunc
 
 // Submit creates one job. Prefer [Kind.Submit], which checks the payload type.
@@ -83,10 +82,17 @@ func (c *Client) runMiddleware(ctx context.Context, batch Batch, send SubmitFunc
 	for index, spec := range batch.Jobs {
 		batch.Jobs[index] = spec.clone()
 	}
+	if err := c.prepareFailureJobs(ctx, batch); err != nil {
+		return nil, err
+	}
+	return c.wrap(send)(ctx, &batch)
+}
+
+func (c *Client) wrap(send SubmitFunc) SubmitFunc {
 	for index := len(c.middleware) - 1; index >= 0; index-- {
 		send = c.middleware[index](send)
 	}
-	return send(ctx, &batch)
+	return send
 }
 
 func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
@@ -106,7 +112,9 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
 	submits := c.submits
-	if job := runningJob(ctx); job != "" {
+	job, release := holdRunningJob(ctx)
+	defer release()
+	if job != "" {
 		submits = c.jobSubmits.acquire(c.transport, job)
 		defer c.jobSubmits.release(job)
 	}
@@ -115,30 +123,6 @@ func (c *Client) sendMerged(ctx context.Context, batch *Batch) ([]SubmitResult, 
 		return nil, err
 	}
 	return []SubmitResult{c.toSubmitResult(result)}, nil
-}
-
-type runningJobKey struct{}
-
-// runningJob returns the ID of the job whose handler or command is submitting, or "". The callbacks of that job's batch
-// also wait for the new members.
-func runningJob(ctx context.Context) string {
-	if task, found := ctx.Value(runningJobKey{}).(*RawTask); found {
-		return strconv.FormatInt(task.JobID, 10)
-	}
-	if id, err := strconv.ParseUint(os.Getenv("RAFTQ_JOB_ID"), 10, 64); err == nil {
-		return strconv.FormatUint(id, 10)
-	}
-	return ""
-}
-
-// checkRunningJob rejects a subprocess that has the time of a schedule's run, but not the run's job. It also
-// rejects a submission that a workflow would repeat.
-func checkRunningJob(ctx context.Context) error {
-	if os.Getenv("RAFTQ_SCHEDULED_AT") == "" || runningJob(ctx) != "" {
-		return checkSubmission(ctx, "submit a job")
-	}
-	return newError(ErrInvalid, "cannot submit: RAFTQ_SCHEDULED_AT is set without RAFTQ_JOB_ID, so the jobs would belong to "+
-		"no run; pass the ID of the running job in RAFTQ_JOB_ID, or use `raftq schedule backfill`")
 }
 
 func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, error) {
@@ -155,8 +139,10 @@ func (c *Client) sendBatch(ctx context.Context, batch *Batch) ([]SubmitResult, e
 
 	ctx, cancel := context.WithTimeout(ctx, c.transport.timeout)
 	defer cancel()
+	job, release := holdRunningJob(ctx)
+	defer release()
 	call := c.transport.newCall(request{
-		method: http.MethodPost, path: "/v1/jobs", body: body, key: plainKeyName(batch.IdempotencyKey), parentJob: runningJob(ctx),
+		method: http.MethodPost, path: "/v1/jobs", body: body, key: plainKeyName(batch.IdempotencyKey), parentJob: job,
 	})
 	defer call.close()
 	response, err := call.runBatch(ctx, len(batch.Jobs))

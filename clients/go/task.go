@@ -43,6 +43,7 @@ type RawTask struct {
 	RawArgs json.RawMessage
 
 	client     *Client
+	sender     sender
 	checkpoint json.RawMessage
 	// updated wakes the goroutine that holds the lease.
 	updated      chan struct{}

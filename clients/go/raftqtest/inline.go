@@ -64,7 +64,8 @@ type inlineJob struct {
 	Kind, Queue, Name string
 	Args, Meta        json.RawMessage
 	Retries           int
-	TimeLimit         float64 `json:"timeout_s"`
+	TimeLimit         float64                    `json:"timeout_s"`
+	OnFailureJob      map[string]json.RawMessage `json:"on_failure_job"`
 
 	id                     int64
 	status                 raftq.Status
@@ -157,9 +158,12 @@ func (t *inlineTransport) submit(body inlineRequest, key string) (object, error)
 		if err := cmp.Or(json.Unmarshal(spec, &fields), json.Unmarshal(spec, j)); err != nil {
 			return nil, t.refuse("submit a malformed job")
 		}
-		for field, value := range fields {
-			if check := fieldChecks[field]; check == nil || !check(value) {
-				return nil, t.refuse(fmt.Sprintf("submit a job with this value of %q", field))
+		delete(fields, "on_failure_job")
+		for _, checked := range []map[string]json.RawMessage{fields, j.OnFailureJob} {
+			for field, value := range checked {
+				if check := fieldChecks[field]; check == nil || !check(value) {
+					return nil, t.refuse(fmt.Sprintf("submit a job with this value of %q", field))
+				}
 			}
 		}
 		jobs, results = append(jobs, j), append(results, object{"id": j.id, "outcome": raftq.OutcomeCreated})
@@ -242,6 +246,8 @@ func (j *inlineJob) findObstacle(call leaseCall) string {
 		return "has a large result"
 	case call.Outcome == "failure" && call.Retryable == nil && j.Retries > 0:
 		return "has failed with retries left (" + call.Summary + ")"
+	case call.Outcome == "failure" && j.OnFailureJob != nil:
+		return "has failed and has an OnFailureJob (" + call.Summary + ")"
 	}
 	return ""
 }

@@ -121,6 +121,9 @@ func TestDrain_HandlerNeedsANode_FailsTheTestAndHasNoResult(t *testing.T) {
 		},
 		"snooze": func(context.Context, *raftq.Task[string]) (string, error) { return "", raftq.Snooze(0) },
 		"retry":  func(context.Context, *raftq.Task[string]) (string, error) { return "", errors.New("down") },
+		"failure job": func(context.Context, *raftq.Task[string]) (string, error) {
+			return "", raftq.Permanent(errors.New("declined"))
+		},
 		"timeout": func(ctx context.Context, _ *raftq.Task[string]) (string, error) {
 			<-ctx.Done()
 			return "", nil
@@ -130,7 +133,7 @@ func TestDrain_HandlerNeedsANode_FailsTheTestAndHasNoResult(t *testing.T) {
 			recorder := failureRecorder{t, make(chan string)}
 			cluster := raftqtest.New(recorder)
 			limit := map[string]time.Duration{"timeout": time.Millisecond}[name]
-			job := submit(t, cluster.Client(), "a", raftq.Retries(1), raftq.TimeLimit(limit))
+			job := submit(t, cluster.Client(), "a", raftq.Retries(1), raftq.TimeLimit(limit), raftq.OnFailureJob(echo))
 
 			go func() {
 				defer close(recorder.message)
