@@ -129,6 +129,12 @@ class Scenario:
         assert all(result["ok"] for result in results), results
         return [result["id"] for result in results]
 
+    def claim(self, job_id: int) -> int:
+        """Starts a job without a worker, and returns the lease."""
+        claim = {"worker": {"id": self.queue}, "ids": [job_id], "start": True}
+        (grant,) = self.cluster.request("POST", "/v1/claim", claim)["jobs"]
+        return int(grant["lease"])
+
     def held_args(self) -> Json:
         return {"path": str(self.release_file), "progress": {"percent": 50}, "log": "halfway"}
 

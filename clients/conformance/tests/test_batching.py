@@ -47,12 +47,14 @@ def test_concurrent_submits_share_requests(scenario: Scenario) -> None:
 
 @timing_sensitive
 def test_concurrent_submits_of_a_running_job_share_requests_that_name_it(scenario: Scenario) -> None:
-    driver = scenario.driver(environment={"RAFTQ_JOB_ID": "17"})
+    sender = scenario.enqueue(queue=f"{scenario.queue}-sender")
+    scenario.claim(sender)
+    driver = scenario.driver(environment={"RAFTQ_JOB_ID": str(sender)})
     assert_each_caller_has_own_job(scenario, submit_concurrently(scenario, driver, numbered_submissions(scenario, range(CALLS))))
 
     requests = scenario.proxy.requests(is_submission)
     assert len(distinct(requests)) <= CALLS / 2
-    assert {request.headers.get("raftq-parent-job") for request in requests} == {"17"}
+    assert {request.headers.get("raftq-parent-job") for request in requests} == {str(sender)}
 
 
 def test_merged_submits_with_invalid_job_fail_only_that_caller(scenario: Scenario) -> None:

@@ -9,7 +9,7 @@ from local_cluster import clean_environment
 
 from runner.clients import PYTHON_SCRIPT, Client, find_clients
 from runner.messages import Request, Response
-from runner.polling import PATIENCE_S
+from runner.polling import PATIENCE_S, until
 from runner.proxy import Forward
 from runner.scenario import Scenario, timing_sensitive
 
@@ -59,11 +59,8 @@ def test_submit_stores_fields_without_envelope(scenario: Scenario) -> None:
 def test_submit_with_key_of_failed_job_retries_it(scenario: Scenario) -> None:
     spec = scenario.spec(unique=scenario.queue)
     job_id = scenario.enqueue(unique=scenario.queue)
-    (grant,) = scenario.cluster.request("POST", "/v1/claim", {"worker": {"id": scenario.queue}, "ids": [job_id], "start": True})[
-        "jobs"
-    ]
     failure = {"do": "finish", "outcome": "failure", "fail_reason": "error", "retryable": False}
-    scenario.cluster.request("POST", "/v1/leases", {"items": [{"job": job_id, "lease": grant["lease"], **failure}]})
+    scenario.cluster.request("POST", "/v1/leases", {"items": [{"job": job_id, "lease": scenario.claim(job_id), **failure}]})
 
     assert scenario.driver().ok("submit", job=spec) == {"job": job_id, "existed": True}
     assert scenario.job(job_id)["status"] == "queued"
@@ -145,6 +142,20 @@ def test_atomic_batch_with_invalid_job_reports_that_job(scenario: Scenario) -> N
 @timing_sensitive
 def test_wait_for_unfinished_job_times_out(scenario: Scenario) -> None:
     assert scenario.driver().error("wait", job=scenario.enqueue(), timeout_ms=scenario.short_ms // 4)["code"] == "wait_timeout"
+
+
+def test_wait_for_job_that_its_success_removes_returns_result(scenario: Scenario) -> None:
+    job = scenario.enqueue()
+    driver = scenario.driver()
+    waiting = driver.send("wait", job=job, timeout_ms=WAIT_MS)
+    until("the wait to begin", lambda: scenario.proxy.requests(lambda request: request.awaited_jobs))
+
+    success = {"do": "finish", "outcome": "success", "result": 7, "remove": True}
+    scenario.cluster.request("POST", "/v1/leases", {"items": [{"job": job, "lease": scenario.claim(job), **success}]})
+
+    assert waiting.ok() == {"result": 7}
+    assert scenario.jobs() == []
+    assert driver.ok("wait", job=job, timeout_ms=WAIT_MS) == {"result": 7}
 
 
 def test_wait_for_canceled_job_fails(scenario: Scenario) -> None:
