@@ -12,7 +12,8 @@ from typing import Any
 from .cluster import Cluster
 from .processes import run_process
 
-PROGRAMS = pathlib.Path(__file__).resolve().parents[3] / "clients/typescript/benchmark/workflows"
+BENCHMARKS = pathlib.Path(__file__).resolve().parents[3] / "clients/typescript/benchmark"
+PROGRAMS = BENCHMARKS / "workflows"
 RUN_SECONDS_MAX = 600.0
 
 
