@@ -308,6 +308,20 @@ pub struct DemandQuery {
     /// Groups the jobs by their exact `needs`, instead of rounding those up.
     #[serde(skip_serializing_if = "is_default")]
     pub exact: bool,
+    /// The slots of one worker. Selects the jobs that fit that worker, adds `workers_needed`, and implies `exact`.
+    #[cfg_attr(test, schemars(range(min = 1)))]
+    pub slots: Option<u32>,
+    /// With `slots`, the worker's cores. The default is unlimited.
+    pub cores: Option<crate::Cores>,
+    /// With `slots`, the worker's memory. The default is unlimited.
+    pub ram_mb: Option<u64>,
+    /// With `slots`, the worker's disk space. The default is unlimited.
+    pub disk_mb: Option<u64>,
+    /// With `slots`, the worker's named resources and labels, such as `gpu=2,io=4,avx512`. The default is none.
+    pub resources: Option<String>,
+    /// With `slots`, whether the worker claims only jobs that request a GPU.
+    #[serde(skip_serializing_if = "is_default")]
+    pub gpu_jobs_only: bool,
     /// How long to wait for a runnable job.
     #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
     pub wait_ms: Option<u64>,

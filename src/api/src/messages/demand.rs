@@ -18,6 +18,9 @@ pub struct DemandAnswer {
     /// The workers that hold jobs, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_workers: Option<Vec<Box<str>>>,
+    /// With `slots`, an estimate of how many idle workers can run the jobs of all pages at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub workers_needed: Option<u64>,
     /// The `after` parameter for the next page. Omitted on the last page.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<String>,

@@ -8,7 +8,7 @@ use std::{
 };
 
 use raftq_types::{
-    demand::Demand,
+    demand::{Demand, WorkerCapacity},
     ids::{JobId, Priority},
     job::{JobShape, Needs},
 };
@@ -38,11 +38,12 @@ struct LimitSlots<'a>(BTreeMap<&'a Arc<str>, u64>);
 impl State {
     /// Returns the jobs of these queues and kinds that could run now if there were workers, highest priority first.
     /// `None` matches everything. Each slot in a limit group is allocated only once, so all returned jobs can run
-    /// concurrently.
+    /// concurrently. Jobs that exceed `capacity` are omitted, and leave their slots to those that fit.
     pub fn demand(
         &self,
         queues: Option<&[Arc<str>]>,
         kinds: Option<&[Arc<str>]>,
+        capacity: Option<&WorkerCapacity>,
         precision: DemandPrecision,
     ) -> Vec<Demand> {
         let mut ready = self.ready_shapes(queues, kinds);
@@ -52,12 +53,15 @@ impl State {
         let mut demands: Vec<Demand> = Vec::new();
         let mut positions = BTreeMap::new();
         for ((_, head), JobClass { shape, .. }, waiting) in ready {
+            let exact = self.needs(&self.live[&head]);
+            if capacity.is_some_and(|capacity| capacity.concurrency(&exact, &shape.resources) == 0) {
+                continue;
+            }
             let jobs = free_slots.take(self, shape, waiting);
             if jobs == 0 {
                 continue;
             }
 
-            let exact = self.needs(&self.live[&head]);
             let needs = match precision {
                 DemandPrecision::Rounded => rounded(exact),
                 DemandPrecision::Exact => exact,

@@ -227,7 +227,7 @@ impl Script {
         let queues = names(args.take_key("queues"));
         let kinds = names(args.take_key("kinds"));
         let holders: Vec<_> = self.replica.state.busy_workers(&text(args).unwrap_or_default()).collect();
-        let demand = self.replica.state.demand(queues.as_deref(), kinds.as_deref(), DemandPrecision::Rounded);
+        let demand = self.replica.state.demand(queues.as_deref(), kinds.as_deref(), None, DemandPrecision::Rounded);
         let lines = demand.iter().map(|Demand { queue, limits, needs, jobs, work_s, .. }| {
             let Needs { cores_milli, ram_mb, disk_mb, time_s } = needs;
             format!("{queue} {limits:?} {cores_milli}/{ram_mb}/{disk_mb}/{time_s}: {jobs} jobs, {work_s} s\n")

@@ -63,6 +63,6 @@ fn require_test_clock(call: &ApiRequest) -> Result<&TestClock, ApiError> {
 
 fn describe_activity(state: &State) -> IdleResponse {
     let running = state.jobs_after(JobId(0)).filter(|job| job.lease().is_some()).count() as u64;
-    let ready = state.demand(None, None, DemandPrecision::Rounded).iter().map(|demand| demand.jobs).sum();
+    let ready = state.demand(None, None, None, DemandPrecision::Rounded).iter().map(|demand| demand.jobs).sum();
     IdleResponse { idle: running == 0 && ready == 0 && is_settled(state), running, ready }
 }
