@@ -359,6 +359,7 @@ export type DemandList = {
   busy_workers?: string[];
   demand: Demand[];
   next?: string;
+  workers_needed?: number;
 };
 
 export type DependentWork = {
@@ -436,6 +437,7 @@ export type Edit = {
   needs_override?: NeedsOverride | null;
   no_retry_after_ms?: number | null;
   on_failure?: OnFailure | null;
+  on_failure_job?: Record<string, unknown> | null;
   on_failure_run?: Text | null;
   ops?: Op[] | null;
   params?: Record<string, unknown> | null;
@@ -1262,6 +1264,11 @@ export type Op = {
   timeout_s?: number;
 };
 
+export type OutboxRow = {
+  error?: ErrorBody;
+  job?: number;
+};
+
 export type Output = {
   attempt: number;
   complete: boolean;
@@ -1461,12 +1468,34 @@ export type RefusedRequests = {
   };
 };
 
+export type RejectedRow = {
+  id: string;
+  error: ErrorBody;
+};
+
+export type RelayRound = {
+  has_more?: boolean;
+  rejected?: number;
+  rows?: WaitingRow[];
+  version?: number;
+};
+
+export type RelayedRound = {
+  rejected: RejectedRow[];
+  submitted: string[];
+  version: number | null;
+};
+
 export type ReleaseCause = "unstarted" | "snoozed" | "interrupted";
 
 export type RemovedMember = {
   id: number;
   output_left?: string;
   removed: boolean;
+};
+
+export type RemovedOutbox = {
+  name: string;
 };
 
 export type RemovedSchedule = {
@@ -1676,6 +1705,10 @@ export type ScheduleList = {
   schedules: Schedule[];
 };
 
+export type ScheduleNames = {
+  names: string[];
+};
+
 export type SecurityNote = {
   code: string;
   message: string;
@@ -1820,6 +1853,7 @@ export type Spec = {
   no_retry_after_ms?: number;
   on_conflict?: OnConflict;
   on_failure?: OnFailure;
+  on_failure_job?: Record<string, unknown>;
   on_failure_run?: Text;
   ops?: Op[];
   params?: Record<string, unknown>;
@@ -2182,6 +2216,13 @@ export type WaitReason = {
   tenant?: string | null;
   until?: number | null;
   worker?: string;
+};
+
+export type WaitingRow = {
+  id: string;
+  age_ms: number;
+  sender?: number;
+  spec: string;
 };
 
 export type Why = {

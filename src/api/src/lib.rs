@@ -109,6 +109,8 @@ pub use messages::log::{LogDoc, LogEntry};
 #[doc(hidden)]
 pub use messages::log::{LogItem, PlaceSpec};
 pub use messages::op::result_value;
+#[doc(hidden)]
+pub use messages::outbox;
 pub use messages::output::Written;
 pub use messages::queue_admin::{
     NoticeView, PauseResponse, PolicyResponse, ResetResponse, ScheduleDueView, ScheduleListResponse,

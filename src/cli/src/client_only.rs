@@ -57,6 +57,15 @@ pub mod beanstalkd {
     }
 }
 
+pub mod relay {
+    pub use super::IgnoredArgs as RelayArgs;
+    use crate::{context::CliContext, error::CliResult};
+
+    pub fn run(_: &CliContext, _: RelayArgs) -> impl Future<Output = CliResult> {
+        std::future::ready(Err(super::unavailable("run a relay")))
+    }
+}
+
 pub mod runners {
     pub use super::IgnoredArgs as RunnersArgs;
     use crate::{context::CliContext, error::CliResult};

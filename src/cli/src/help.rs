@@ -23,7 +23,7 @@ pub const GROUPS: [(&str, &[&str]); 6] = [
     ("Change jobs", &["retry", "rerun", "hold", "unhold", "cancel", "signal", "edit", "archive", "delete"]),
     ("Queues and workers", &["queue", "pause", "resume", "limit", "worker", "pool", "runners"]),
     ("Cluster and security", &["node", "cluster", "join", "policy", "drain", "login", "token", "auth", "certs"]),
-    ("Tools", &["beanstalkd", "bench", "drill", "completions", "man"]),
+    ("Tools", &["relay", "beanstalkd", "bench", "drill", "completions", "man"]),
 ];
 
 /// The flags that an abridged help shows, with descriptions that fit on one line.

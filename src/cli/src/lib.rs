@@ -51,8 +51,8 @@ use raftq_api::ErrorBody;
 use self::{
     commands::{
         auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, login, logs,
-        modify, node, pool, queues, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status,
-        submit, token, wait, watch, worker,
+        modify, node, pool, queues, relay, rerun, result, results, runners, schedule, show, show_entry, signal, stats,
+        status, submit, token, wait, watch, worker,
     },
     context::CliContext,
     error::{CliError, CliResult, ExitKind},
@@ -214,8 +214,9 @@ fn run_command(mut global_args: GlobalArgs, output: Console, command: Command) -
             }
             beanstalkd::run(&global_args, args)
         }
-        // These commands connect to the members directly, or pass their addresses to other machines.
-        command @ (Command::Runners(_) | Command::Bench(_) | Command::Drill(_)) => {
+        // These commands connect to the members directly, pass their addresses to other machines, or give an
+        // application's jobs their rights.
+        command @ (Command::Runners(_) | Command::Relay(_) | Command::Bench(_) | Command::Drill(_)) => {
             credential_store::apply(&mut global_args)?;
             run_client_command(&global_args, command)
         }
@@ -338,6 +339,7 @@ async fn dispatch(context: CliContext, command: Command) -> CliResult {
         Command::Cluster(args) => Box::pin(cluster::run(&context, args)).await,
         Command::Token(args) => token::token(&context, args).await,
         Command::Auth(args) => auth::auth(&context, args).await,
+        Command::Relay(args) => relay::run(&context, args).await,
         Command::Drill(args) => bench::drill::run(&context, args).await,
         Command::Bench(args) => bench::run(&context, args).await,
         Command::Node(_)

@@ -5,8 +5,8 @@ use clap::Subcommand;
 use crate::{
     commands::{
         auth, beanstalkd, bench, certs, cluster, drain, failures, generated, groups, inspect, join, list, logs, modify,
-        pool, queues, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status, submit,
-        token, wait, watch,
+        pool, queues, relay, rerun, result, results, runners, schedule, show, show_entry, signal, stats, status,
+        submit, token, wait, watch,
     },
     nouns,
 };
@@ -298,6 +298,13 @@ pub enum Command {
     /// Stream job events
     #[command(after_help = "Examples:\n  raftq events\n  raftq events --kind finished --json")]
     Events(inspect::EventsArgs),
+    /// Submit the jobs that applications enqueue in PostgreSQL transactions
+    #[command(after_help = "The relay creates the table raftq_outbox, and submits each committed row exactly once. \
+                            Several relays can run: one is active, and the others stand by.\n\n\
+                            Examples:\n  \
+                            raftq relay --database postgres://shop@db/shop\n  \
+                            raftq relay --print-schema")]
+    Relay(relay::RelayArgs),
     /// Serve the beanstalkd protocol
     #[command(after_help = beanstalkd::NOTES)]
     Beanstalkd(beanstalkd::BeanstalkdArgs),

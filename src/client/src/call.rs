@@ -48,6 +48,7 @@ pub struct Call {
     /// The caller's idempotency key, which replaces a generated key.
     key: Option<Arc<str>>,
     is_persistent: bool,
+    pub(super) is_retried: bool,
     /// Sent as a header that only the node which handles the call needs.
     output_bytes: Option<String>,
     keeps_jobs: bool,
@@ -82,6 +83,7 @@ impl Call {
             keyed: false,
             key: None,
             is_persistent: false,
+            is_retried: true,
             output_bytes: None,
             keeps_jobs: false,
             credential_key: None,
@@ -180,6 +182,12 @@ impl Call {
     /// Sends the write with this idempotency key instead of a generated key.
     pub fn with_key(self, key: impl Into<Arc<str>>) -> Self {
         Self { keyed: true, key: Some(key.into()), ..self }
+    }
+
+    /// Ends the call at its first failure, for a body that becomes outdated. Redirects are still followed.
+    #[doc(hidden)]
+    pub fn once(self) -> Self {
+        Self { is_retried: false, ..self }
     }
 
     /// Retries node failures until the deadline, as an application expects. Other reads fail once every node has

@@ -195,7 +195,7 @@ impl<'a> RetryState<'a> {
             self.last = Some(reason);
         }
 
-        if self.should_fail_fast() {
+        if !self.call.is_retried || self.should_fail_fast() {
             return Err(self.give_up());
         }
         self.back_off().await

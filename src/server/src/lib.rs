@@ -13,6 +13,7 @@ pub mod keyring_file;
 pub mod leader;
 mod metrics;
 pub mod node;
+mod removed_jobs;
 mod unknown_groups;
 mod views;
 mod waiters;

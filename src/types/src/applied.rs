@@ -4,17 +4,17 @@
 //! as a claimed job's payload, from the rows, so followers do not build data that only the leader sends. Effects are
 //! hints: the leader acts on them, followers drop them, and a new leader rebuilds its work from the state.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 use crate::{
     access::TokenId,
     codec::extension::extended_layout,
-    command::{EntryClocks, deploy::DeployChange},
+    command::{EntryClocks, deploy::DeployChange, outbox::RowId},
     feature_level::Rules,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{CancelSignal, JobState, LeaderTerm, Status},
+    job::{CancelSignal, Job, JobState, LeaderTerm, OpResult, Spec, Status},
     refusal::Refusal,
     schedule::Taken,
     settings::{Drain, Pool},
@@ -229,6 +229,10 @@ pub enum Effect {
         job: JobId,
         queue: Arc<str>,
     },
+    /// A job is about to be deleted, because its success has asked for that.
+    RemovedOnSuccess(Arc<RemovedJob>),
+    /// These rows of an outbox have their outcomes.
+    Relayed(Vec<RowId>),
     /// The job's last attempt failed, and the job was suspended or finished with an error. The reason is an element of
     /// [`crate::fail_reason::TERMINAL_REASONS`].
     GivenUp {
@@ -247,6 +251,15 @@ pub enum Effect {
     AccessChanged,
     /// A request would have been denied if tokens were required.
     Observed(Box<ObservedDenial>),
+}
+
+/// What a waiting caller needs to know of a job that no longer exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RemovedJob {
+    pub job: Job,
+    pub spec: Arc<Spec>,
+    /// By op.
+    pub results: BTreeMap<u32, OpResult>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -384,6 +384,11 @@ rules! {
         jobs_store_grants,
         /// The key of a function's call and the name of a worker's schedule do not reach into another queue.
         queues_separate_applications,
+        /// A unique key is not held by the job that submits it, nor by the user's job of another kind. A submission that
+        /// a failed job would absorb is rejected, as is one in the name of a job that has ended.
+        submissions_keep_work,
+        /// A final failure submits the job's failure job, and a removal on success reports the job's results.
+        outcomes_reach_callers,
     }
 }
 

@@ -37,4 +37,4 @@ pub mod totals;
 pub mod units;
 pub mod workflow;
 
-pub use command::{deploy, retention};
+pub use command::{deploy, outbox, retention};

@@ -99,6 +99,12 @@ pub const RESOURCE_GROUPS_MAX: usize = 10_000;
 pub const WORKERS_MAX: usize = 10_000;
 pub const SCHEDULES_MAX: usize = 10_000;
 pub const TOKENS_MAX: usize = 10_000;
+/// Each outbox takes memory, and the health check examines all of them.
+pub const OUTBOXES_MAX: usize = 10_000;
+/// The number of rows that a relay sends at once.
+pub const OUTBOX_ROWS_MAX: usize = 1_000;
+/// How long a caller can look up an outbox row that has no job anymore, or that was rejected.
+pub const RECEIPT_KEPT_MS: u64 = 3_600_000;
 /// The number of schedules of one application, and separately of its limits. One entry applies a whole deploy.
 pub const DEPLOYED_ITEMS_MAX: usize = 1_000;
 /// The total size of the job specs in the schedules of one application.

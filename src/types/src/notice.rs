@@ -48,6 +48,8 @@ pub enum FailureNotice {
         at: WallMs,
         job: JobId,
     },
+    /// This job has failed, and has a failure job. Requires feature level 17.
+    FailureJob(JobId),
 }
 
 /// The notices for which no job has been submitted yet, oldest first.

@@ -70,7 +70,7 @@ pub use oracle::Oracle;
 pub use power::SurvivingWrites;
 pub use process::Process;
 pub use releases::{LATEST_RELEASE, LATEST_RELEASE_LEVEL, cache_directory, released_program};
-pub use session::{Session, scenario, scenarios};
+pub use session::{Session, merged, scenario, scenarios};
 pub use skip::{Tier, skip, skip_outside_scripts, skip_unless_root};
 pub use small_disk::{SmallDisk, response_table_bytes, table_bytes};
 pub use wait::{eventually, stays, within};

@@ -4,7 +4,7 @@ use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Grant, Process, Session, eventually, raftq_ok};
+use crate::harness::{Cluster, Grant, Process, Session, eventually, merged, raftq_ok};
 
 const SOON: Duration = Duration::from_secs(20);
 
@@ -82,4 +82,39 @@ fn failure_hook_runs_once_per_failure_across_failovers() {
     notifications.sort();
     expected.sort();
     assert_eq!(notifications, expected);
+}
+
+#[test]
+fn failure_job_follows_each_final_failure() {
+    let cluster = Cluster::of_one();
+    let session = Session::new(&cluster, "hooks");
+    let submit = |more: Value| {
+        let handler = json!({"kind": "mark_failed", "queue": "handlers"});
+        session.submit(&merged(json!({"kind": "import", "tenant": "acme", "on_failure_job": handler}), more))
+    };
+    let run = |id: u64, outcome: &str| {
+        let claimed = session.post("/v1/claim", &json!({"worker": {"id": "w"}, "ids": [id], "start": true})).ok();
+        let item = Grant::read(&claimed["jobs"][0]).item("finish", json!({"outcome": outcome}));
+        session.post("/v1/leases", &json!({"items": [item]})).ok();
+    };
+    let next_failure = || {
+        let claim = json!({"worker": {"id": "w"}, "queues": ["handlers"], "wait_ms": 1_000});
+        let handler = eventually("a failure job is ready", SOON, || {
+            session.post("/v1/claim", &claim).ok()["jobs"].get(0).map(|grant| grant["job"].clone())
+        });
+        assert_eq!(handler["tenant"], "acme");
+        session.get(&format!("/v1/jobs/{}/dependencies", handler["id"])).ok()["results"][0].clone()
+    };
+
+    run(submit(json!({})), "success");
+    let failing = submit(json!({}));
+    for _ in 0..2 {
+        run(failing, "failure");
+        assert_eq!(next_failure()["id"], failing);
+        session.verb(failing, "retry", json!({}));
+    }
+
+    let expiring = submit(json!({"expire_ms": 0, "on_failure": "error"}));
+    let failure = next_failure();
+    assert_eq!((&failure["id"], &failure["fail_reason"]), (&json!(expiring), &json!("expired")));
 }

@@ -10,6 +10,8 @@ mod fairness;
 mod function_routing;
 mod group_counts;
 mod group_outcomes;
+mod needed_work;
+mod outbox;
 mod permissions;
 mod rates;
 mod replacements;

@@ -69,8 +69,8 @@ def continue_as(terminal, first, spec):
 
 def test_every_field_of_a_spec_has_a_rule_for_continuations(terminal):
     fields = terminal.api.get("/v1/openapi.json")["components"]["schemas"]["Spec"]["properties"]
-    # A job's view lacks the environment, and every job of these tests has a queue.
-    assert set(fields) == {*KEPT, *KEPT_FOR_SAME_KIND, *NOT_KEPT, "environment", "queue"}
+    # A job's view lacks the environment and the failure job, and every job of these tests has a queue.
+    assert set(fields) == {*KEPT, *KEPT_FOR_SAME_KIND, *NOT_KEPT, "environment", "on_failure_job", "queue"}
 
 
 @pytest.mark.parametrize("kind", ["account", "statement"])

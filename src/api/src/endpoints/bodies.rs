@@ -25,6 +25,14 @@ pub struct TextBody;
 #[cfg(test)]
 schema::same_as!(TextBody, String);
 
+/// The names of schedules.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct ScheduleNames {
+    pub names: Vec<Arc<str>>,
+}
+
 /// All tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]

@@ -294,6 +294,17 @@ pub struct GroupQuery {
     pub wait_ms: u64,
 }
 
+/// The parameters of [`ShowOutboxRow`](super::ShowOutboxRow).
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+pub struct RowQuery {
+    /// How long to wait for a relay to send the row.
+    #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(test, schemars(range(max = crate::WAIT_MS_MAX), extend("default" = 0)))]
+    pub wait_ms: u64,
+}
+
 /// The parameters of [`ShowDemand`](super::ShowDemand).
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]

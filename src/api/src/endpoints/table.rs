@@ -19,6 +19,21 @@ endpoints! {
         )]
         SubmitJobs = Post "/jobs", Submit, body: api::SubmitRequest => api::SubmitAnswer;
 
+        /// Returns the job that a row of an outbox has become, or the row's rejection.
+        ///
+        /// The name is the row's UUID. The cluster knows a row while its job exists, and for at least an hour.
+        ShowOutboxRow(String) = Get "/outbox/{name}", ReadJobs, query: queries::RowQuery => api::outbox::RowView;
+
+        /// Submits the next rows of an outbox.
+        ///
+        /// `raftq relay` calls this route. The response describes the outbox's latest round, even if another request
+        /// has made that round.
+        RelayRows(String) = Post "/relays/{name}", Submit, body: api::outbox::RoundRequest
+            => api::outbox::RoundResponse;
+
+        /// Removes a retired database's outbox from the health check.
+        RemoveOutbox(String) = Delete "/relays/{name}", Submit => api::outbox::RemovedOutbox;
+
         /// Lists jobs.
         ///
         /// All conditions must match. A page can be short or empty and still have a `next` cursor.
@@ -382,6 +397,11 @@ endpoints! {
         /// Lists schedules.
         ListSchedules = Get "/schedules", ReadCluster
             => api::ScheduleListResponse;
+
+        /// Lists the names of the schedules in the token's queues.
+        ///
+        /// A worker that may not create the schedules of its periodic functions checks with this route that they exist.
+        ListScheduleNames = Get "/schedule-names", Work => bodies::ScheduleNames;
 
         /// Returns a schedule with its spec and next occurrences.
         ShowSchedule(String) = Get "/schedules/{name}", ReadCluster,

@@ -105,6 +105,7 @@ impl CauseDetails {
             | StateCause::NotReplaceable { id }
             | StateCause::ParentUndone { id }
             | StateCause::Replaced { id }
+            | StateCause::SenderEnded { id }
             | StateCause::DependencyFailed { id, .. } => self.id = Some(id.0),
             StateCause::IdempotencyKeyReused { name, .. }
             | StateCause::StepChanged { name }
@@ -115,6 +116,8 @@ impl CauseDetails {
             | StateCause::LimitOfOtherQueues { name }
             | StateCause::ScheduleOfOtherQueue { name, .. }
             | StateCause::ScheduleChanged { name }
+            | StateCause::OutboxOfOtherUser { name }
+            | StateCause::NoOutbox { name }
             | StateCause::NoUniqueJob { name }
             | StateCause::NoBatch { group: name }
             | StateCause::AmbiguousCallback { group: name, .. }

@@ -51,8 +51,9 @@ pub struct HealthProblemView {
     /// For programs: no_leader, disks_low, disks_full, member_silent, member_behind, members_change, setup, cluster,
     /// clocks, full, nearly_full, closed, all_paused, queue_paused, no_worker, job_too_large, pool_off, commands,
     /// buried, attempts_failing, worker_silent, worker_stuck, worker_trouble, gpu_suspected, gpus_paused, job_unclaimed,
-    /// schedule_blocked, schedule_missed, diverged, undo_failed, output, overloaded, tokens, tokens_expiring,
-    /// certificate, plaintext, ca_rotation, fault, or unknown if a check could not be performed.
+    /// schedule_blocked, schedule_missed, diverged, undo_failed, relay_stopped, relay_behind, outbox_rejected, output,
+    /// overloaded, tokens, tokens_expiring, certificate, plaintext, ca_rotation, fault, or unknown if a check could not be
+    /// performed.
     pub code: String,
     /// A complete sentence.
     pub text: String,

@@ -2,7 +2,7 @@
 //!
 //! | Subject | Modules |
 //! |---|---|
-//! | Submitting jobs | `submit`, `plan`, `rerun` |
+//! | Submitting jobs | `submit`, `outbox`, `plan`, `rerun` |
 //! | The fields of a job | `job_fields` defines them, `job` is what a node reads, and `job_record` is what a client decodes |
 //! | Parts of a job | `arguments`, `job_status`, `op`, `log`, `output`, `results`, `stream`, `title`, `wait_reason` |
 //! | Responses about one job | `job`, `why` |
@@ -45,6 +45,7 @@ pub mod leases;
 pub mod limit_groups;
 pub mod log;
 pub mod op;
+pub mod outbox;
 pub mod output;
 pub mod plan;
 pub mod queue_admin;

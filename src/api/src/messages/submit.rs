@@ -7,7 +7,7 @@ use std::{
 
 use raftq_types::{
     applied::{SubmitOutcome, Submitted},
-    command::Command,
+    command::{BatchItem, Command},
     cycles::reject_in_request as reject_cycles,
     ids::JobId,
     job::{self, Json, OnConflict},
@@ -243,7 +243,7 @@ impl Submission {
 
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
         reject_cycles(&mut jobs);
-        Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false }
+        Self { environments, ..jobs.into() }
     }
 
     /// With `once`, rejects jobs without a unique key, because their duplicates cannot be detected.
@@ -319,6 +319,12 @@ impl Submission {
     }
 }
 
+impl From<Vec<BatchItem>> for Submission {
+    fn from(jobs: Vec<BatchItem>) -> Self {
+        Self { jobs, atomic: false, once: false, earlier: JobId(0), environments: BTreeMap::new(), lone: false }
+    }
+}
+
 /// Applies the batch's conflict policy to a job that has no policy. A batch can mix jobs with and without unique keys,
 /// except with `skip_succeeded`, which promises that repeating the request runs nothing twice.
 fn with_default_policy(mut spec: Box<Spec>, default: Option<OnConflict>) -> Box<Spec> {
@@ -361,8 +367,8 @@ pub struct SubmitAnswer {
     #[cfg_attr(test, schemars(transform = schema::list_marker))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warnings: Option<Vec<String>>,
-    /// The existing jobs among the results that have failed, so that nothing runs until someone retries them. A spec
-    /// whose `on_conflict` is explicitly `keep` is not reported. Omitted if empty.
+    /// With `once`, the existing jobs among the results that have failed, so that nothing runs until someone retries
+    /// them. Omitted if empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failed_holders: Vec<JobId>,
 }

@@ -99,6 +99,10 @@ impl Patch {
                 fields.remove(field);
             }
         }
+        // Merging two specs would mix the forms of their ops.
+        if self.changes.contains_key("on_failure_job") {
+            fields.remove("on_failure_job");
+        }
         let alternatives = [("argv", "shell"), ("shell", "argv"), ("delay_ms", "run_at_ms"), ("run_at_ms", "delay_ms")];
         for (field, alternative) in alternatives {
             if self.changes.contains_key(field) {
@@ -284,6 +288,10 @@ impl From<&job::Spec> for Spec {
             lease_ms: Some(policy.lease_ms),
             on_failure: Some(policy.on_failure.action()),
             on_failure_run: policy.on_failure.command().cloned(),
+            on_failure_job: spec
+                .failure_job
+                .as_deref()
+                .map(|job| to_raw_value(&Self::from(job)).expect("a spec is JSON")),
             rerun_on_loss: Some(policy.rerun_on_loss),
             retries: Some(policy.retries),
             lost_limit: Some(policy.lost_limit),

@@ -111,6 +111,11 @@ pub struct Spec {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(with = "Option<schema::Text>"))]
     pub on_failure_run: Option<Arc<str>>,
+    /// The spec of a job to submit whenever this job fails permanently. That job depends on the failed job. It cannot
+    /// be a command, or have `depends`, `unique`, `as`, `on_failure_run` or `on_failure_job`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(test, schemars(with = "Option<schema::Object>"))]
+    pub on_failure_job: Option<Box<RawValue>>,
     /// Whether the job runs again if the worker is lost.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[cfg_attr(test, schemars(extend("default" = true)))]

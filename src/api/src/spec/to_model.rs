@@ -3,7 +3,10 @@
 //! The form is checked here: which fields go together, and what an op's args must look like. The core checks ranges,
 //! names and counts, because not all specs come through this API.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use bytes::Bytes;
 use raftq_types::{
@@ -89,6 +92,8 @@ impl Spec {
         let mut policy = self.policy(ops.len(), time_limits_ms)?;
         policy.start_deadlines_ms = self.take_deadlines(ops.len())?;
         let when = self.when()?;
+        let failure_job =
+            self.on_failure_job.take().map(|job| failure_job(&job).map_err(|refusal| refusal.within("on_failure_job")));
         let LimitGroups { limits, rates } = limit_groups::parse(&self.limits)?;
 
         Ok(job::Spec {
@@ -125,6 +130,7 @@ impl Spec {
             table: None,
             token: None,
             grant: None,
+            failure_job: failure_job.transpose()?,
             key: None,
             schedule: None,
         })
@@ -248,7 +254,27 @@ pub(crate) fn parse_timestamp(at: u64) -> WallMs {
     WallMs(if (1_000_000_000..10_000_000_000).contains(&at) { at * 1000 } else { at })
 }
 
-/// Rejects a delay that looks like a timestamp. The range starts in 2001, and is above any allowed delay.
+/// Decodes the field `on_failure_job`. The field is raw JSON, so that nested specs cannot exhaust the stack.
+fn failure_job(json: &RawValue) -> Result<Arc<job::Spec>, Refusal> {
+    let spec: Spec = crate::json::decode::decode(json.get().as_bytes())?;
+    let reject = |field| Err(Refusal::invalid(field, "a job that handles a failure cannot have this field"));
+    if spec.on_failure_job.is_some() {
+        return reject("on_failure_job");
+    }
+
+    let spec = spec.into_queue()?;
+    if spec.ops.iter().any(|op| is_command(&op.kind)) {
+        return Err(Refusal::invalid("kind", "expected a job for your own worker; for a command, use on_failure_run"));
+    }
+    let fields = [
+        ("depends", spec.awaited().next().is_some()),
+        ("unique", spec.unique.is_some()),
+        ("as", spec.batch_name.is_some()),
+        ("on_failure_run", spec.policy.on_failure.command().is_some_and(|command| !command.is_empty())),
+    ];
+    fields.into_iter().find(|(_, is_set)| *is_set).map_or_else(|| Ok(Arc::new(spec)), |(field, _)| reject(field))
+}
+
 /// Rejects the names that browsers and many HTTP libraries remove from a URL's path, even if they are escaped.
 pub fn check_path_name(field: &str, name: &str) -> Result<(), Refusal> {
     match name {
@@ -257,6 +283,7 @@ pub fn check_path_name(field: &str, name: &str) -> Result<(), Refusal> {
     }
 }
 
+/// Rejects a delay that looks like a timestamp. The range starts in 2001, and is above any allowed delay.
 fn check_delay(delay_ms: u64) -> Result<(), Refusal> {
     let is_moment = (1_000_000_000_000..10_000_000_000_000).contains(&delay_ms);
     let message = "expected a duration, not a timestamp; use run_at_ms for a timestamp";
@@ -336,7 +363,7 @@ impl OpSpec {
         self.kind.as_deref().map_or(self.body.is_some(), |kind| !is_command(kind) && kind != KIND_SLEEP)
     }
 
-    fn payload(mut self) -> Result<(std::sync::Arc<str>, Payload), Refusal> {
+    fn payload(mut self) -> Result<(Arc<str>, Payload), Refusal> {
         let inline = self.inline_kind();
         let kind = match (self.kind.take(), inline) {
             (Some(kind), _) if kind.is_empty() => return Err(Refusal::invalid("kind", "must not be empty")),
@@ -388,7 +415,7 @@ impl OpSpec {
     }
 
     /// Returns a command's payload, and the kind that selects workers that can run it.
-    fn exec_payload(self) -> Result<(std::sync::Arc<str>, Payload), Refusal> {
+    fn exec_payload(self) -> Result<(Arc<str>, Payload), Refusal> {
         self.reject_field("body", self.body.is_some(), KIND_EXEC)?;
         self.reject_field("sleep", self.sleep.is_some(), KIND_EXEC)?;
         if let (Some(_), Some((_, field))) = (&self.args, self.inline_kind()) {

@@ -21,6 +21,8 @@ pub mod modify;
 pub mod node;
 pub mod pool;
 pub mod queues;
+#[cfg(feature = "server")]
+pub mod relay;
 pub mod rerun;
 pub mod result;
 pub mod results;
@@ -40,4 +42,4 @@ pub mod watch;
 pub mod worker;
 
 #[cfg(not(feature = "server"))]
-pub use crate::client_only::{beanstalkd, join, node, runners, worker};
+pub use crate::client_only::{beanstalkd, join, node, relay, runners, worker};

@@ -151,6 +151,16 @@ impl<Target> NewJob<Target> {
         self.customize(|spec| spec.on_failure = Some(policy))
     }
 
+    /// Submits `handler` whenever this job fails with no retries left, also after a crash or a missed deadline. The
+    /// failed job is the handler's only [input](crate::Task::inputs).
+    pub fn on_failure_job(mut self, handler: NewJob) -> Self {
+        match handler.into_spec() {
+            Ok(spec) => self.draft.spec.on_failure_job = Some(to_raw_value(&spec).expect("a spec is JSON")),
+            Err(error) => self.draft.error = Some(error),
+        }
+        self
+    }
+
     /// Returns the unfinished job with this key, even a failed job, instead of creating a job.
     pub fn unique(self, key: &str) -> Self {
         self.customize(|spec| spec.unique = Some(key.into()))

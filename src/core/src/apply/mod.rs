@@ -130,6 +130,7 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         Command::SubmitAgain { jobs, atomic, earlier } => {
             commands::submit::resubmit(context, jobs, Atomicity::from_flag(*atomic), *earlier)
         }
+        Command::Outbox { name, change } => commands::outbox::change_outbox(context, name, change),
         Command::Claim(claim) => commands::placement::claim::claim(context, claim),
         Command::Leases { items, claim } => commands::lease::batch::apply_lease_calls(context, items, claim.as_ref()),
         Command::Cancel { ids, how, reason } => commands::cancel::cancel(context, ids, *how, reason.as_deref()),

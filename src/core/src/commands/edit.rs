@@ -14,6 +14,7 @@ use raftq_types::{
 };
 
 use crate::{
+    commands::notices,
     commands::submit::{cardinality, environment},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files, unschedulable, view::RequestView},
     migrate::rows::user_tokens,
@@ -112,6 +113,9 @@ pub fn edit_one(
 pub fn check_spec(view: RequestView, job: &Job, spec: &Spec) -> Result<(), Refusal> {
     let old = view.spec(job.id).expect("a live job has a spec");
     view.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+    if spec.failure_job != old.failure_job {
+        notices::check_failure_job(view, spec)?;
+    }
     if !runs_same_work(&old, spec) && !brings_grant(&old, spec) {
         view.check_author(&old, old.submitted_by.as_deref())?;
     }
@@ -123,10 +127,11 @@ fn brings_grant(old: &Spec, new: &Spec) -> bool {
     new.grant.is_some() && new.grant != old.grant
 }
 
-/// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
+/// Returns whether both specs run the same work: the same kinds, payloads, environment, failure command and job.
 pub(super) fn runs_same_work(old: &Spec, new: &Spec) -> bool {
     let same = |(old, new): (&OpSpec, &OpSpec)| (&old.kind, &old.payload) == (&new.kind, &new.payload);
-    let same_on_failure = old.policy.on_failure.command() == new.policy.on_failure.command();
+    let same_on_failure =
+        old.policy.on_failure.command() == new.policy.on_failure.command() && old.failure_job == new.failure_job;
     old.ops.iter().zip(&new.ops).all(same) && old.environment == new.environment && same_on_failure
 }
 

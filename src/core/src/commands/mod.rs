@@ -17,6 +17,7 @@ pub mod evict;
 pub mod hold;
 pub mod lease;
 pub mod notices;
+pub mod outbox;
 pub mod placement;
 pub mod priority;
 pub mod queue_retention;

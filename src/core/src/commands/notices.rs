@@ -8,14 +8,15 @@ use raftq_types::{
     error_code::ErrorCode,
     job::Spec,
     limits,
+    refusal::Refusal,
 };
 
 use crate::{
     commands::{
         admin::settings,
-        submit::{self, environment},
+        submit::{self, cardinality, environment},
     },
-    context::ApplyContext,
+    context::{ApplyContext, view::RequestView},
     query::grants::GrantUse,
     rows::keys,
 };
@@ -34,6 +35,13 @@ pub fn set_command(context: &mut ApplyContext, change: &PolicyChange, command: O
     }
     context.state.failure_command = command.cloned();
     response
+}
+
+/// Rejects a spec whose failure job could not be submitted, while the submitter can still be told.
+pub fn check_failure_job(view: RequestView, spec: &Spec) -> Result<(), Refusal> {
+    let Some(job) = &spec.failure_job else { return Ok(()) };
+    view.authorize_new_job(&job.queue, None)?;
+    cardinality::check_cardinality(view.state, job).map_err(|refusal| refusal.within("on_failure_job"))
 }
 
 /// Submits the jobs that report failures. A notice is retained if the queue cannot accept its job yet. The leader can

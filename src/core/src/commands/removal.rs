@@ -4,7 +4,10 @@
 //! where each removal overwrites the previous removal whose lease maps to the same slot. The ring uses no memory and
 //! needs no expiration.
 
+use std::sync::Arc;
+
 use raftq_types::{
+    applied::{Effect, RemovedJob},
     command::{LeaseActionModifier, LeaseItem},
     ids::{JobId, LeaseId},
     job::Job,
@@ -81,12 +84,25 @@ fn remove_or_defer(context: &mut ApplyContext, ended: FinishedJob) {
     let Some(unneeded) = retention::spare_inputs(context, vec![ended]).pop() else {
         return context.state.changes.mark(keys::DeferredRemoval(id));
     };
+    report_results(context, &unneeded.job);
     delete::remove_finished(context, &[&unneeded.job]);
 
     let ends_chain = unneeded.job.continued_as().is_none() && context.state.rules().successors_keep_work;
     if let Some(first) = unneeded.job.chain().filter(|_| ends_chain).and_then(|first| context.finished_row(first)) {
         remove_or_defer(context, first);
     }
+}
+
+/// No reader ever sees the results of a job that is deleted in the entry that finishes it.
+fn report_results(context: &mut ApplyContext, job: &Job) {
+    if !context.state.rules().outcomes_reach_callers {
+        return;
+    }
+
+    let spec = context.spec(job.id).expect("each job has a spec");
+    let results = (0..job.ops.len() as u32).filter_map(|op| Some((op, context.read(keys::Result(job.id, op))?)));
+    let removed = RemovedJob { job: job.clone(), spec, results: results.collect() };
+    context.emit(Effect::RemovedOnSuccess(Arc::new(removed)));
 }
 
 fn resume_removal(context: &mut ApplyContext, id: JobId) {

@@ -12,8 +12,14 @@ use crate::{context::ApplyContext, rows::keys};
 
 /// Stores a notice if the job's new status is a failure. A requeued job can fail again immediately.
 pub fn record_job_failure(context: &mut ApplyContext, id: JobId, policy: &RunPolicy, status: Status) {
-    if matches!(status, Status::Suspended | Status::Error) && has_failure_command(context, &policy.on_failure) {
+    if !matches!(status, Status::Suspended | Status::Error) {
+        return;
+    }
+    if has_failure_command(context, &policy.on_failure) {
         store(context, FailureNotice::Job(id));
+    }
+    if context.state.rules().outcomes_reach_callers && context.spec(id).is_some_and(|spec| spec.failure_job.is_some()) {
+        store(context, FailureNotice::FailureJob(id));
     }
 }
 

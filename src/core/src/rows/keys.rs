@@ -226,10 +226,19 @@ macro_rules! row_keys {
             /// Indexes jobs by a digest of each file that receives their output. Requires feature level 16.
             StreamFile(file: u64, job: JobId) = INDEX 140 Independent;
             /// A deleted token that still owns jobs, or links to the token that owns them now. Requires feature level
-            /// 17, as does the next kind.
+            /// 17, as do the following kinds.
             FormerToken(id: TokenId) = INDEX 150 Independent;
             /// The tokens as they were when the cluster reached feature level 17. The first change to a token writes it.
             TokensAtUpgrade = SETTINGS 120 Independent;
+            /// See [`raftq_types::outbox`]. Read at startup.
+            Outbox(name: Arc<str>) = SETTINGS 121 Independent;
+            /// The rows of an outbox's latest round, which can still be in its table.
+            UnconfirmedRows(name: Arc<str>) = INDEX 151 Independent;
+            RowReceipt(row: u128) = INDEX 152 Independent;
+            /// The receipts to examine at this cluster time, named after the first of them.
+            ReceiptReview(at: u64, first: u128) = INDEX 153 Independent;
+            /// The cluster time before which no `ReceiptReview` remains.
+            ReviewedUntil = SETTINGS 122 Independent;
         }
     };
 }

@@ -45,6 +45,7 @@ use raftq_types::{
     job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
     needs::LearnedUsage,
     notice::FailureNotice,
+    outbox::{Outbox, RowOutcomes, RowReceipt},
     schedule::{Schedule, Taken, TakenSpan},
     settings::{ClusterPolicy, Drain, Pool},
     stream::StreamEvent,
@@ -66,7 +67,7 @@ pub use scheduling::{
     GroupTotals, JobProfile, LimitGroup, LimitSource, LimitSources, PriorityTurn, ProfileTurn, Turn, UpgradeProgress,
 };
 pub use typed::{PrefixedKey, ScanKey, TypedKey, TypedRows};
-pub use values::{GroupEntry, JobLogEntry, Removal, ScheduleOwnership, StoredKeyName, SubmittedSpec};
+pub use values::{GroupEntry, JobLogEntry, ReceiptReview, Removal, ScheduleOwnership, StoredKeyName, SubmittedSpec};
 pub use workers::{DepartedWorker, EXPOSES_THE_NODE, RegisteredWorker, WorkerOffer, WorkerRecord};
 
 /// The value of a row.
@@ -195,10 +196,14 @@ pub enum Row {
     SourcedLimitGroup(Box<LimitGroup>, LimitSources),
     /// Requires feature level 16.
     SkippedSlots(Vec<Taken>),
-    /// Requires feature level 17, as does `SharedLimitGroup`.
+    /// Requires feature level 17, as do the following variants.
     Tokens(Vec<(TokenId, Token)>),
     /// Like [`Row::SourcedLimitGroup`], with the queue whose job has set a value.
     SharedLimitGroup(Box<LimitGroup>, LimitSources, Arc<str>),
+    Outbox(Outbox),
+    RowOutcomes(RowOutcomes),
+    RowReceipt(Box<RowReceipt>),
+    ReceiptReview(ReceiptReview),
 }
 
 impl Row {

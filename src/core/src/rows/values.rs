@@ -13,6 +13,7 @@ use raftq_types::{
     job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, OpResult, Reason, Spec, Status},
     needs::LearnedUsage,
     notice::FailureNotice,
+    outbox::{Outbox, RowId, RowOutcomes, RowReceipt},
     schedule::{Schedule, Taken},
     settings::{ClusterPolicy, Drain, Pool},
     stream::StreamEvent,
@@ -118,6 +119,13 @@ values! {
     keys::Turn => Turn(Turn);
     keys::Turns => Turns(Vec<PriorityTurn>);
 
+    // Outboxes
+    keys::Outbox => Outbox(Outbox);
+    keys::UnconfirmedRows => RowOutcomes(RowOutcomes);
+    keys::RowReceipt => RowReceipt(Box<RowReceipt>);
+    keys::ReceiptReview => ReceiptReview(ReceiptReview);
+    keys::ReviewedUntil => Count(u64);
+
     // Runs of schedules
     keys::RunHistory => RunHistory(Box<RunHistory>);
     keys::RunRecord => RunRecord(Box<RunRecord>);
@@ -184,6 +192,15 @@ impl TypedKey for keys::Spec {
     fn decode(row: Row) -> Option<SubmittedSpec> {
         row.into_spec().map(|(spec, submitted_at)| SubmittedSpec { spec, submitted_at })
     }
+}
+
+/// The receipts of one round of an outbox that still exist.
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReceiptReview {
+    /// The time since the previous review.
+    pub interval_ms: u64,
+    /// Each row with its job, unless it was rejected.
+    pub rows: Vec<(RowId, Option<JobId>)>,
 }
 
 /// An entry of a job's log.

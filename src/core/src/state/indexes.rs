@@ -383,7 +383,7 @@ impl JobIndexes {
     }
 
     /// Returns all live jobs with the key, including those that no longer own it.
-    pub fn jobs_with_unique_key(&self, key: &Arc<str>) -> impl Iterator<Item = JobId> {
+    pub fn jobs_with_unique_key(&self, key: &Arc<str>) -> impl DoubleEndedIterator<Item = JobId> {
         self.unique.range((key.clone(), JobId(0))..=(key.clone(), JobId(u64::MAX))).map(|(_, id)| *id)
     }
 

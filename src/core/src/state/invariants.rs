@@ -129,6 +129,7 @@ impl State {
             waits,
             failure_command,
             notices,
+            outboxes,
             access,
             faults,
             units: _,
@@ -152,7 +153,7 @@ impl State {
                 == (&other.deferred_children, &other.failure_command, &other.notices)
             && (workers, feasibility_scan) == (&other.workers, &other.feasibility_scan)
             && (access, faults, waits) == (&other.access, &other.faults, &other.waits)
-            && (owners, retention) == (&other.owners, &other.retention)
+            && (owners, retention, outboxes) == (&other.owners, &other.retention, &other.outboxes)
             && (environments, schedules) == (&other.environments, &other.schedules)
     }
 }

@@ -48,6 +48,7 @@ use raftq_types::{
     job::{Job, RunPolicy, Spec},
     needs::LearnedUsage,
     notice::PendingNotices,
+    outbox::Outbox,
     settings::{ClusterPolicy, Drain, Pool},
     template::JobTemplate,
 };
@@ -108,6 +109,7 @@ pub struct State {
     /// The cluster's failure hook.
     pub(crate) failure_command: Option<Arc<str>>,
     pub(crate) notices: PendingNotices,
+    pub(crate) outboxes: BTreeMap<Arc<str>, Outbox>,
     pub(crate) access: AccessState,
     pub(crate) faults: PanicRecord,
     pub(crate) units: ApplyUnits,
@@ -173,6 +175,10 @@ impl State {
 
     pub fn has_paused_devices(&self) -> bool {
         !self.paused_devices.is_empty() || !self.gpu_pauses.is_empty()
+    }
+
+    pub fn outboxes(&self) -> &BTreeMap<Arc<str>, Outbox> {
+        &self.outboxes
     }
 
     pub fn owners(&self) -> &Owners {
@@ -272,6 +278,10 @@ impl State {
                 | RowKey::RunOfSchedule(..)
                 | RowKey::CountedRunBatch(..)
                 | RowKey::BatchExpiry(..)
+                | RowKey::UnconfirmedRows(_)
+                | RowKey::RowReceipt(_)
+                | RowKey::ReceiptReview(..)
+                | RowKey::ReviewedUntil
         )
     }
 
@@ -318,6 +328,9 @@ impl State {
         });
         rows.scan_all().for_each(|keys::Notice(id), notice| {
             self.notices.insert(id, notice);
+        });
+        rows.scan_all().for_each(|keys::Outbox(name), outbox| {
+            self.outboxes.insert(name, outbox);
         });
     }
 

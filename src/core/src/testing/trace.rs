@@ -109,6 +109,8 @@ fn effect_line(effect: &Effect) -> String {
         Effect::Recall { job, lease } => format!("recall {job} lease {lease}"),
         Effect::LeaseEnded { job, lease, .. } => format!("lease {lease} of {job} ended"),
         Effect::Removed { job, .. } => format!("removed {job}"),
+        Effect::RemovedOnSuccess(removed) => format!("results of {}", removed.job.id),
+        Effect::Relayed(rows) => format!("relayed {rows:?}"),
         Effect::GivenUp { job, reason } => format!("gave up {job}: {reason}"),
         Effect::Schedule { name, news: ScheduleEvent::Taken(taken), .. } => {
             format!("schedule {name} slot {} {:?}", taken.slot, taken.outcome).to_lowercase()

@@ -23,8 +23,8 @@ use super::{
             test_clock, tokens,
         },
         jobs::{
-            actions, archive, bulk, edit, graph, list, output_upload, read, replay, rerun, results, select, steps,
-            value_stream, wait, why,
+            actions, archive, bulk, edit, graph, list, outbox, output_upload, read, replay, rerun, results, select,
+            steps, value_stream, wait, why,
         },
         monitoring::{activity, events, failures, groups, health, probes, stats},
         openapi, parse, stream, ui,
@@ -53,6 +53,9 @@ fn job_routes(router: GuardedRouter) -> GuardedRouter {
     router
         .route::<api::ListJobs, _>(list::list)
         .audited_route::<api::ChangeJobs, _>(bulk::bulk)
+        .route::<api::ShowOutboxRow, _>(outbox::show_row)
+        .route::<api::RelayRows, _>(outbox::relay)
+        .audited_route::<api::RemoveOutbox, _>(outbox::remove)
         .route::<api::RerunJobs, _>(rerun::rerun_jobs)
         .route::<api::SelectJobs, _>(select::select)
         .route::<api::ShowJob, _>(read::show)
@@ -135,6 +138,7 @@ fn operator_routes(router: GuardedRouter) -> GuardedRouter {
 fn schedule_routes(router: GuardedRouter) -> GuardedRouter {
     router
         .route::<api::ListSchedules, _>(schedules::schedules)
+        .route::<api::ListScheduleNames, _>(schedules::names)
         .route::<api::ShowSchedule, _>(schedules::schedule)
         .route::<api::AddSchedule, _>(schedules::put)
         .route::<api::EditSchedule, _>(schedules::edit)

@@ -45,6 +45,10 @@ impl ReadScope {
         self.only_own.then_some(&self.user)
     }
 
+    pub fn is_user(&self, user: &str) -> bool {
+        *self.user == *user
+    }
+
     pub fn includes_queue(&self, queue: &str) -> bool {
         self.token.reaches(queue)
     }

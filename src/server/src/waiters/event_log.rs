@@ -301,6 +301,8 @@ fn event_for_effect(at: EventPosition, time: WallMs, effect: &Effect) -> Option<
         | Effect::GivenUp { .. }
         | Effect::SettingsChanged
         | Effect::AccessChanged
+        | Effect::RemovedOnSuccess(_)
+        | Effect::Relayed(_)
         | Effect::Observed(_) => None,
     }
 }

@@ -43,8 +43,10 @@ pub use lists::{ListKey, ListWaiters};
 pub use restart::ShutdownRecorder;
 
 use raftq_core::rows::batches::GroupChange;
-use raftq_raft::{AppliedBatch, Consistency, ListenerGuard, Node, RaftRole};
-use raftq_types::{applied::Effect, ids::JobId, job::Status};
+use raftq_raft::{AppliedBatch, Consistency, ListenerGuard, Node, NodeMemory, RaftRole};
+use raftq_types::{applied::Effect, ids::JobId, job::Status, outbox::RowId};
+
+use crate::removed_jobs::RemovedJobs;
 
 #[derive(Default)]
 pub struct Waiters {
@@ -54,6 +56,8 @@ pub struct Waiters {
     /// Waits for groups, which also wait for one member in `jobs`.
     pub groups: KeyedWaiters<GroupChange>,
     pub lists: ListWaiters,
+    pub outbox_rows: KeyedWaiters<RowId>,
+    pub removed_jobs: Arc<RemovedJobs>,
     /// The workflow runs that give up their slot when one of these queues has a ready job.
     pub ready_queues: KeyedWaiters<Arc<str>>,
     pub claims: ClaimQueue,
@@ -69,12 +73,14 @@ impl Waiters {
     pub fn start(&self, node: &Node, on_replay: impl Fn(&Arc<AppliedBatch>)) -> Receiver<Arc<AppliedBatch>> {
         let (loaded_index, mut batches) = node.take_startup_batches();
         self.events.set_floor(restart::take_resume_index(node.data_dir(), loaded_index));
+        self.removed_jobs.advance_to(loaded_index);
 
         loop {
             match batches.try_recv() {
                 Ok(batch) => {
                     on_replay(&batch);
                     self.events.add(&batch);
+                    self.removed_jobs.advance_to(batch.index);
                 }
                 Err(TryRecvError::Lagged(_)) => self.events.record_gap(),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
@@ -95,6 +101,7 @@ impl Waiters {
         self.jobs.wake_all();
         self.settled_jobs.wake_all();
         self.lists.wake_all();
+        self.outbox_rows.wake_all();
         self.events.wake_all();
     }
 
@@ -188,6 +195,7 @@ fn handle_batches(
     loop {
         match batches.try_recv() {
             Ok(batch) => {
+                waiters.removed_jobs.add(&batch, NodeMemory::current().cache_bytes() / 16);
                 on_apply(ApplyHook::Applied(&batch));
                 lost_leases::withdraw_claims_of_holders(node, &waiters.claims, &batch);
                 wake_affected(waiters, &batch);
@@ -228,7 +236,9 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
             }
             Effect::SettingsChanged => have_settings_changed = true,
             Effect::Stop { .. } | Effect::Recall { .. } => has_stops = true,
+            Effect::Relayed(rows) => rows.iter().for_each(|row| waiters.outbox_rows.wake(row)),
             Effect::Posted { .. }
+            | Effect::RemovedOnSuccess(_)
             | Effect::LeaseEnded { .. }
             | Effect::GivenUp { .. }
             | Effect::AccessChanged
@@ -247,9 +257,11 @@ fn wake_affected(waiters: &Waiters, batch: &AppliedBatch) {
 }
 
 fn wake_all(waiters: &Waiters, index: u64) {
+    waiters.removed_jobs.advance_to(index);
     waiters.jobs.wake_all();
     waiters.settled_jobs.wake_all();
     waiters.lists.wake_all();
+    waiters.outbox_rows.wake_all();
     waiters.stops.send_replace(());
     waiters.claims.record_change_everywhere(index);
 }

@@ -5,7 +5,7 @@
 
 use std::{slice, sync::Arc};
 
-use super::workflow::NewSteps;
+use super::{outbox::OutboxChange, workflow::NewSteps};
 use crate::{
     access::permissions::AccessAction,
     command::{Claim, Command, LeaseAction, LeaseActionModifier, LeaseItem, NewLogEntry, ScheduleChange, WorkerChange},
@@ -50,6 +50,10 @@ impl Command {
             Self::Submit { .. } | Self::SubmitOnce { .. } | Self::SubmitAgain { .. } | Self::StartBatch { .. } => {
                 facts("submit", Submit, Large)
             }
+            Self::Outbox { change: OutboxChange::Round(round), .. } if !round.rows.is_empty() => {
+                facts("submit", Submit, Large)
+            }
+            Self::Outbox { .. } => setting(Submit),
             Self::Environment { .. } => facts(SETTINGS, Submit, Large),
 
             Self::Claim(claim) => facts("claim", Work, Small).in_queues(claim.wanted.queues()),

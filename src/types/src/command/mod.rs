@@ -6,6 +6,7 @@
 pub mod deploy;
 pub mod facts;
 mod level;
+pub mod outbox;
 pub mod panic_record;
 pub(crate) mod receipt;
 mod registry;
@@ -23,6 +24,7 @@ use serde::{Deserialize, Serialize};
 
 use self::{
     deploy::{DeclaredLimit, DeclaredQueue},
+    outbox::OutboxChange,
     retention::RetentionChange,
     workflow::Signal,
 };
@@ -309,6 +311,11 @@ pub enum Command {
     /// Like [`Self::Delete`], but also deletes workflows that have pending undos. Requires feature level 16.
     ForceDelete {
         ids: Vec<JobId>,
+    },
+    /// Requires feature level 17.
+    Outbox {
+        name: Arc<str>,
+        change: OutboxChange,
     },
 }
 

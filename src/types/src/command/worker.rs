@@ -266,6 +266,14 @@ impl LeaseAction {
     }
 
     /// Returns the child jobs that this call submits.
+    pub fn jobs(&self) -> &[BatchItem] {
+        match self.unmodified() {
+            LeaseAction::Success { jobs, .. } | LeaseAction::SuccessKeepingJobs { jobs, .. } => jobs,
+            LeaseAction::Record(new) | LeaseAction::Suspend(new) => &new.jobs,
+            _ => &[],
+        }
+    }
+
     pub fn jobs_mut(&mut self) -> &mut [BatchItem] {
         match self {
             LeaseAction::Success { jobs, .. } | LeaseAction::SuccessKeepingJobs { jobs, .. } => jobs,

@@ -277,8 +277,8 @@ pub enum StateCause {
     LimitBlocksJobs {
         name: Box<str>,
     },
-    /// The job would tighten a limit that jobs outside its grant use. Requires feature level 17, as does
-    /// `ScheduleOfOtherQueue`.
+    /// The job would tighten a limit that jobs outside its grant use. Requires feature level 17, as do the following
+    /// causes.
     LimitOfOtherQueues {
         name: Box<str>,
     },
@@ -286,6 +286,18 @@ pub enum StateCause {
         name: Box<str>,
         queue: Box<str>,
     },
+    /// The submission was sent in the name of job `id`, which is not running.
+    SenderEnded {
+        id: JobId,
+    },
+    OutboxOfOtherUser {
+        name: Box<str>,
+    },
+    NoOutbox {
+        name: Box<str>,
+    },
+    /// An outbox row with this ID and another spec or user was submitted before.
+    RowIdTaken,
 }
 
 /// Why a job cannot be claimed by its ID.
@@ -382,6 +394,7 @@ pub enum ClusterLimit {
     Schedules,
     Workers,
     BatchesOfJob,
+    Outboxes,
 }
 
 /// An inclusive bound of a range.
@@ -415,7 +428,9 @@ impl StateCause {
             | Self::TooManySteps { .. }
             | Self::TooManySignals { .. }
             | Self::WorkflowTooLarge { .. } => ErrorCode::TooLarge,
-            Self::NoBatch { .. } | Self::NoStep { .. } | Self::NoUniqueJob { .. } => ErrorCode::NotFound,
+            Self::NoBatch { .. } | Self::NoStep { .. } | Self::NoUniqueJob { .. } | Self::NoOutbox { .. } => {
+                ErrorCode::NotFound
+            }
             Self::DependentsPending
             | Self::BudgetSpent
             | Self::NodeIsBehind

@@ -166,6 +166,10 @@ texts!(StateCause {
     LimitBlocksJobs { name } => "the limit {name} blocks jobs",
     LimitOfOtherQueues { name } => "other queues use the limit {name}",
     ScheduleOfOtherQueue { name, queue } => "the schedule {name} submits to the queue {queue}",
+    SenderEnded { id } => "job {id} is not running",
+    OutboxOfOtherUser { name } => "the outbox {name} belongs to another user",
+    NoOutbox { name } => "there is no outbox {name}",
+    RowIdTaken => "another row had this ID",
     ParentUndone { id } => "the parent workflow {id} was undone",
     NoUniqueJob { name } => "no live job has the key {name}",
     BudgetSpent => "the cluster is busy with other work; retry shortly",
@@ -232,6 +236,7 @@ texts!(ClusterLimit {
     ResourceGroups => "resource groups already; use one of those, or forget one",
     Schedules => "schedules already; remove some",
     Workers => "workers already; remove some",
+    Outboxes => "outboxes already; remove some",
     BatchesOfJob => "batches that wait for the job with this unique key; let it finish, or cancel it",
 });
 

@@ -202,6 +202,9 @@ fn describe_constraint(constraint: Constraint) -> String {
 
 const TENANT_KEY_HINT: &str = "include the tenant in the key, or with --key, give each tenant its own group";
 const FAILED_KEY_HINT: &str = "this submission cannot take that job over, so retry or cancel it, or choose another key";
+const ENDED_SENDER_HINT: &str =
+    "it is not running; submit before the job ends, or unset RAFTQ_JOB_ID in a process that outlives the job";
+const OUTBOX_HINT: &str = "use that user's token, or have an administrator run `raftq relay --remove`";
 const HIDDEN_DEPENDENCY_FAILED: &str =
     "cannot retry the job: a dependency did not have the required outcome; submit the job again";
 const NOT_RESTARTABLE: &str =
@@ -294,6 +297,10 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::LimitBlocksJobs { name } => limit_blocks_jobs(name),
         StateCause::LimitOfOtherQueues { name } => limit_of_other_queues(name),
         StateCause::ScheduleOfOtherQueue { name, queue } => schedule_of_other_queue(name, queue),
+        StateCause::SenderEnded { id } => format!("cannot submit in the name of job {id}: {ENDED_SENDER_HINT}"),
+        StateCause::OutboxOfOtherUser { name } => format!("the outbox {name} belongs to another user; {OUTBOX_HINT}"),
+        StateCause::NoOutbox { name } => format!("there is no outbox {name}"),
+        StateCause::RowIdTaken => "a different row with this ID was already submitted; use a new ID".to_owned(),
         StateCause::ScheduleChanged { name } => format!("the schedule {name} has changed meanwhile; repeat the edit"),
         StateCause::StepNotWaiting { name } => format!("cannot send the signal: step '{name}' is not waiting for it"),
         StateCause::NotRestartable => NOT_RESTARTABLE.to_owned(),
@@ -374,6 +381,7 @@ fn describe_limit(limit: ClusterLimit) -> &'static str {
         ClusterLimit::ResourceGroups => "resource groups already; use or remove an existing group",
         ClusterLimit::Schedules => "schedules already; remove some",
         ClusterLimit::BatchesOfJob => "batches that wait for the job with this unique key; let it finish, or cancel it",
+        ClusterLimit::Outboxes => "outboxes already; remove some with `raftq relay --remove`",
         ClusterLimit::Workers => "workers already; remove some",
     }
 }

@@ -357,6 +357,8 @@ pub struct Spec {
     pub key: Option<Arc<KeyLabel>>,
     /// `None` if the job or its ancestor was submitted before feature level 17.
     pub grant: Option<Arc<Grant>>,
+    /// The job to submit after each final failure. Requires feature level 17.
+    pub failure_job: Option<Arc<Spec>>,
 }
 
 /// Says what a user calls a keyed row, and whose work it is (docs/reference/tables.md, Keys).
@@ -383,7 +385,7 @@ extended_layout!(Spec {
     batch_name, environment, ops, submitted_by, [parent]
 } adds {
     (tenant, resources, rates, on_conflict, unique_until_start, slot), origin, index, params, forced_user, schedule,
-    revision, table, token, files, key, grant
+    revision, table, token, files, key, grant, failure_job
 });
 
 impl Spec {
@@ -448,6 +450,7 @@ impl Spec {
             token: None,
             key: None,
             grant: None,
+            failure_job: None,
         }
     }
 }

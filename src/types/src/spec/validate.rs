@@ -36,6 +36,9 @@ impl Spec {
         self.check_texts()?;
         self.check_ops(rules)?;
         self.check_scheduling()?;
+        if let Some(failure_job) = &self.failure_job {
+            failure_job.check_under(rules).map_err(|refusal| refusal.within("on_failure_job"))?;
+        }
 
         if self.bytes() > limits::JOB_BYTES_MAX {
             return Err(StateCause::SpecTooLarge { max: limits::JOB_BYTES_MAX as u64 }.into());
@@ -114,7 +117,16 @@ impl Spec {
         let meta: usize = self.meta.iter().chain(&self.params).map(|json| json.0.len()).sum();
         let command = self.policy.on_failure.command().map_or(0, |command| command.len());
         let files = self.files.as_ref().map_or(0, |files| files.bytes());
-        64 + files + command + self.queue.len() + text(&self.name) + text(&self.comment) + meta + labels + reasons + ops
+        let on_failure = command + self.failure_job.as_ref().map_or(0, |job| job.bytes());
+        64 + files
+            + on_failure
+            + self.queue.len()
+            + text(&self.name)
+            + text(&self.comment)
+            + meta
+            + labels
+            + reasons
+            + ops
     }
 
     /// Makes the submitter the tenant of a job that has none, if the submitter's name is valid for a tenant.

@@ -82,6 +82,14 @@ impl<'a> ReportedEffects<'a> {
                 self.statuses.remove(job).ok_or_else(|| format!("job {job} was removed and was not there"))?;
                 self.removed.insert(*job);
             }
+            Effect::RemovedOnSuccess(removed) => {
+                same(
+                    "status of a job that is removed on success",
+                    &self.statuses.get(&removed.job.id),
+                    &Some(&removed.job.status()),
+                )?;
+            }
+            Effect::Relayed(_) => return Err("the model has no outboxes".to_owned()),
             Effect::GivenUp { job, .. } => drop(self.given_up.insert(*job)),
             Effect::Stop { job, lease, signal } => self.stops.push((*job, *lease, *signal)),
             Effect::Recall { job, lease } => self.recalls.push((*job, *lease)),

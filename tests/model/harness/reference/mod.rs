@@ -233,6 +233,7 @@ impl Model {
             | Command::ReplaceMembersFromJob { .. } => {
                 unreachable!("properties/ has the tests of batches")
             }
+            Command::Outbox { .. } => unreachable!("features/outbox.rs has the tests of outboxes"),
             Command::CreateLimit { .. } => unreachable!("tests/system/ui has its test"),
             Command::PauseDevices { .. } => unreachable!("features/devices.rs has the tests of GPUs"),
             Command::Signal { .. }

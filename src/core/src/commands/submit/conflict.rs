@@ -29,10 +29,15 @@ pub fn holds_key(context: &ApplyContext, holder: &Job, spec: &Spec, policy: OnCo
         return false;
     }
 
+    // A job that submits its own key asks for more work, such as the next page.
+    let rules = context.state.rules();
+    if rules.submissions_keep_work && context.sender(spec.origin) == Some(holder.id) {
+        return false;
+    }
+
     let is_held_until_start = spec.unique_until_start || policy == OnConflict::Replace;
     let is_released_by_start = is_held_until_start && (holder.has_started() || holder.awaits_retry());
     // Each run of a schedule is new work, which one failure must not stop.
-    let rules = context.state.rules();
     let would_repeat = rules.keys_separate_work && spec.schedule.is_none() && holder.is_unrepeatable(rules);
     let is_released_by_failure = policy == OnConflict::AddIfFailed && is_retryable(context, holder) && !would_repeat;
     !is_released_by_start && !is_released_by_failure

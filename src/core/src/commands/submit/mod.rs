@@ -3,8 +3,8 @@
 //! All jobs are planned ([`plan`]) before any job is created ([`execute`]), because apply cannot roll back an atomic
 //! batch. The order of the passes determines which error a job receives:
 //!
-//! 1. [`check_request`] rejects the entire request if the cluster is draining, there are too many jobs, or an
-//!    environment is missing.
+//! 1. [`check_request`] rejects the entire request if its sender has ended, the cluster is draining, there are too
+//!    many jobs, or an environment is missing.
 //! 2. [`depend::resolve`] checks the fields, then the dependencies, then cycles.
 //! 3. The planner checks access to the queue and the unique key, then capacity. A job whose key is in use is not created.
 //! 4. Cycles that result from merging jobs with the same unique key are rejected.
@@ -34,7 +34,7 @@ use raftq_types::{
     ids::JobId,
     job::{OnConflict, Origin, Spec},
     limits,
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 pub use self::plan::with_submitter;
@@ -195,6 +195,11 @@ fn check_request(context: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refus
     // All jobs of a request have the same sender.
     let origin = jobs.iter().flatten().next().and_then(|spec| spec.origin);
     let sender = if let Some(Origin::RunningJob(sender)) = origin { Some(sender) } else { None };
+    // An ID that this cluster has not issued is that of another cluster's job, such as one that runs a test suite.
+    let has_ended = |id: &JobId| *id <= context.state.counters.last_job && context.sender(origin).is_none();
+    if let Some(id) = sender.filter(|id| context.state.rules().submissions_keep_work && has_ended(id)) {
+        return Err(StateCause::SenderEnded { id }.into());
+    }
     if let Some(refusal) = context.drain_refusal(sender) {
         return Err(refusal);
     }

@@ -18,6 +18,8 @@ use crate::{
     rows::keys,
 };
 
+/// Beyond this many newer jobs of other kinds, a unique key no longer finds its job.
+const KEY_HOLDERS_EXAMINED_MAX: usize = 16;
 /// A client without a token sends no user, and may well be the same person as any other.
 const ANONYMOUS: &str = "anonymous";
 
@@ -90,8 +92,7 @@ pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: O
     let id = holder.id;
     let Some(stored) = context.spec(id) else { return Ok(()) };
 
-    // A continuation can have any kind and payload, and is still the work that its first job began.
-    let first = if holder.chain().is_some() { context.spec(holder.first_of_chain()) } else { Some(stored.clone()) };
+    let first = first_spec(context, holder, &stored);
     let matches = |is_same: fn(&Spec, &Spec) -> bool| {
         is_same(spec, &stored) || first.as_ref().is_none_or(|first| is_same(spec, first))
     };
@@ -116,15 +117,46 @@ pub fn check_holder(context: &ApplyContext, holder: &Job, spec: &Spec, policy: O
         conflict::would_retry(context, holder, policy)
             && resubmitted_list::merged_spec(holder, &stored, spec).is_some_and(is_accepted)
     };
+    // A list that is submitted again states no policy, and reports the failed job among its results.
+    let expects_run = context.state.rules().submissions_keep_work && spec.on_conflict.is_some();
     let absorbs_request = holder.awaits_retry()
         && match policy {
+            OnConflict::Keep | OnConflict::Replace => false,
+            _ if expects_run && !conflict::would_retry(context, holder, policy) => true,
             OnConflict::RetryFailed if !context.can_change(id) => true,
             OnConflict::RetryFailed | OnConflict::SkipSucceeded | OnConflict::AddIfFailed => {
                 is_changed && !takes_spec()
             }
-            OnConflict::Keep | OnConflict::Replace => false,
         };
     if absorbs_request { Err(StateCause::KeyOfFailedJob { id }.into()) } else { Ok(()) }
+}
+
+/// Returns the newest live job with the spec's unique key, apart from the user's own jobs of other kinds. A renamed
+/// function thus runs beside the jobs of its old name.
+pub fn newest_of_kind<'a>(context: &'a ApplyContext, spec: &Spec, policy: OnConflict) -> Option<&'a Job> {
+    let ids = context.state.indexes.jobs_with_unique_key(spec.unique.as_ref()?).rev();
+    let mut jobs = ids.take(KEY_HOLDERS_EXAMINED_MAX).filter_map(|id| context.live_job(id));
+
+    // These keys promise that their work is done once, whatever runs it.
+    let is_once = policy == OnConflict::SkipSucceeded || !spec.policy.rerun_on_loss;
+    if is_once || !context.state.rules().submissions_keep_work {
+        return jobs.next();
+    }
+
+    let is_own_other_kind = |job: &Job| {
+        let stored = context.spec(job.id).expect("a live job has a spec");
+        !spec.has_kinds_of(&stored)
+            && first_spec(context, job, &stored).is_some_and(|first| !spec.has_kinds_of(&first))
+            && stored.submitted_by.as_deref() == Some(&*user_of(context, Some(spec)))
+            && check_tenant(context, job.id, Some(spec)).is_ok()
+            && conflict::check_entity(context, job, spec).is_ok()
+    };
+    jobs.find(|job| !is_own_other_kind(job))
+}
+
+/// A continuation can have any kind and payload, and is still the work that its first job began.
+fn first_spec(context: &ApplyContext, job: &Job, stored: &Arc<Spec>) -> Option<Arc<Spec>> {
+    if job.chain().is_some() { context.spec(job.first_of_chain()) } else { Some(stored.clone()) }
 }
 
 /// Like [`check_tenant`] and [`check_holder`], for a job that an earlier spec of the same submission will create.

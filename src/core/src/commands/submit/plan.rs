@@ -19,6 +19,7 @@ use raftq_types::{
 use crate::{
     commands::{
         edit::runs_same_work,
+        notices,
         submit::{ambiguity, cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
     },
     context::ApplyContext,
@@ -173,12 +174,15 @@ impl<'a> BatchPlanner<'a, '_> {
     ) -> Result<JobPlan, Refusal> {
         let context = self.context;
         context.view().authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+        notices::check_failure_job(context.view(), spec)?;
         check_rerun(context, spec)?;
 
         // The key is checked before the capacity, so that a full cluster still accepts a job that it already has.
-        let holder = spec.unique.as_ref().and_then(|unique| context.state.indexes.job_with_unique_key(unique));
-        let replaces_holder = holder.is_some_and(|id| self.replaced.contains(&id));
-        let holder = holder.filter(|_| !replaces_holder).and_then(|id| context.live_job(id));
+        let policy = spec.on_conflict.unwrap_or(self.submission.default_policy);
+        let holder = other_work::newest_of_kind(context, spec, policy);
+        context.check_key_holder(holder)?;
+        let replaces_holder = holder.is_some_and(|job| self.replaced.contains(&job.id));
+        let holder = holder.filter(|_| !replaces_holder);
         let superseded = match self.check_unique_key(spec, holder)? {
             KeyStatus::Taken(plan) => return Ok(plan),
             KeyStatus::Available { superseded } => superseded,

@@ -41,6 +41,7 @@ pub fn continue_spec(old: &Spec, new: Spec, stated: &BTreeSet<StatedOption>) -> 
         meta: new.meta.or_else(|| old.meta.clone()),
         comment: new.comment.or_else(|| old.comment.clone()),
         environment: old.environment,
+        failure_job: new.failure_job.or_else(|| old.failure_job.clone()),
 
         // These describe one job or one submission.
         ops: new.ops,

@@ -5,6 +5,7 @@ mod applications;
 mod inventory;
 mod mailbox;
 mod omissions;
+mod outbox;
 mod replays;
 mod runs;
 mod step_outcomes;
@@ -74,6 +75,7 @@ fn full_spec() -> Arc<Spec> {
             ..Grant::unrestricted()
         }));
         spec.revision = Some(7);
+        spec.failure_job = Some(self::spec(|_| {}));
         spec.table = Some(raftq_types::job::SourceTable::Only("t.csv".into()));
         let (name, group, directory) = ("a".into(), "g".into(), Some("/srv".into()));
         spec.key = Some(Arc::new(raftq_types::job::KeyLabel { name, group, directory, sender: Some(JobId(1)) }));
@@ -461,6 +463,7 @@ async fn fill(leader: &Node) {
     devices(leader).await;
     applications(leader).await;
     tokens(leader).await;
+    outbox::outbox(leader).await;
 
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = propose_ok(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;

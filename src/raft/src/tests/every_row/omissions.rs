@@ -54,7 +54,8 @@ pub const UNSET_FIELDS: [&str; 46] = [
 
 /// These kinds of rows exist only while work exceeds the budget of an entry, after a retention period, in a full
 /// table, at an older level, or with keyed jobs.
-pub const UNWRITTEN_KINDS: [&str; 15] = [
+pub const UNWRITTEN_KINDS: [&str; 16] = [
+    "ReviewedUntil",
     "BatchOwners",
     "NextBatch",
     "LimitUsedAt",

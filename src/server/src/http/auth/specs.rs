@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raftq_types::{
     command::{Command, ScheduleChange},
     job::Spec,
+    outbox::OutboxChange,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -21,6 +22,9 @@ pub fn for_each(command: &mut Command, visit: &mut dyn FnMut(&mut Arc<Spec>, Spe
     match command {
         Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
             jobs.iter_mut().flatten().for_each(|spec| visit(spec, SpecUse::Definition));
+        }
+        Command::Outbox { change: OutboxChange::Round(round), .. } => {
+            round.rows.iter_mut().flat_map(|row| &mut row.job).for_each(|spec| visit(spec, SpecUse::Definition));
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } | Command::EditAndRestart { edit, .. } => {
             edit.spec.iter_mut().flatten().for_each(|spec| visit(spec, SpecUse::Edit));

@@ -7,6 +7,7 @@ use axum::{extract::Request, response::Response};
 use raftq_api::{
     BulkRequest, JobId, Nothing, RerunRequest, StartBatchRequest, WorkerRequest,
     endpoints::{EditRequest, Endpoint, OctetStream, TextBody},
+    outbox::RoundRequest,
 };
 
 use super::{
@@ -99,6 +100,7 @@ impl RequestArgument<OctetStream> for Request {}
 impl RequestArgument<BulkRequest> for ApiRequest {}
 impl RequestArgument<EditRequest> for ApiRequest {}
 impl RequestArgument<RerunRequest> for ApiRequest {}
+impl RequestArgument<RoundRequest> for ApiRequest {}
 impl RequestArgument<StartBatchRequest> for ApiRequest {}
 impl RequestArgument<WorkerRequest> for ApiRequest {}
 

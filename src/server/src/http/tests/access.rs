@@ -17,6 +17,10 @@ use crate::views::cluster::is_insecure;
 const REQUIRED_ROLES: &[(&str, &str, &str)] = &[
     ("GET", "/v1/jobs", "submit"),
     ("POST", "/v1/jobs", "submit"),
+    ("GET", "/v1/outbox/{name}", "submit"),
+    ("POST", "/v1/relays/{name}", "submit"),
+    ("DELETE", "/v1/relays/{name}", "submit"),
+    ("GET", "/v1/schedule-names", "work"),
     ("GET", "/v1/jobs/{id}", "submit"),
     ("DELETE", "/v1/jobs/{id}", "submit"),
     ("PATCH", "/v1/jobs/{id}", "submit"),

@@ -35,6 +35,8 @@ mod memory_budget;
 mod metrics;
 mod middleware;
 mod other_work;
+mod outbox;
+mod outcomes;
 mod output;
 mod output_upload;
 mod pipelines;

@@ -51,7 +51,7 @@ impl FailureReport {
     /// `None` if the job or the schedule was deleted.
     pub fn read(state: &State, rows: &dyn RowReader, notice: &FailureNotice) -> Option<Self> {
         match notice {
-            FailureNotice::Job(id) => Self::from_job(rows, *id),
+            FailureNotice::Job(id) | FailureNotice::FailureJob(id) => Self::from_job(rows, *id),
             FailureNotice::Slot { schedule, why, .. } => Self::from_slot(state, rows, schedule, why.to_string()),
             FailureNotice::Run { schedule, at, job } => {
                 let time = raftq_calendar::format_utc(*at).unwrap_or_default();

@@ -6,6 +6,7 @@ pub mod credentials;
 pub mod exec_disabled;
 pub mod failing;
 pub mod gpus;
+mod outboxes;
 mod queues;
 pub mod schedules;
 pub mod stalled_queue;
@@ -83,6 +84,7 @@ pub fn check_health(state: &State, status: &RaftStatus, inputs: HealthInputs<'_>
     problems.extend(stuck_workers::stuck_worker_problems(state, scope));
     problems.extend(unclaimed::unclaimed_job_problems(state, &inputs.workers_without_claims, now, scope));
     problems.extend(workflows::workflow_problems(state, scope));
+    problems.extend(outboxes::outbox_problems(state, now, scope));
     problems.extend(inputs.schedules);
     problems.extend(queue_problems(state, now, scope));
 

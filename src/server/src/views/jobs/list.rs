@@ -14,6 +14,7 @@ use super::{
     read::{self, AtIndex, WithRows},
     select::{IdCursor, JobPage, JobSelector, PriorityCursor},
 };
+use crate::removed_jobs::RemovedJobs;
 
 /// The most jobs in a page.
 pub const LIMIT_MAX: usize = 1_000;
@@ -32,6 +33,8 @@ pub struct ListRequest {
     pub fields: Arc<[Field]>,
     /// The maximum number of jobs in the response.
     pub limit: usize,
+    /// Set for a request that waits, which also receives the jobs that were just removed on success.
+    pub removed_jobs: Option<Arc<RemovedJobs>>,
 }
 
 #[derive(Clone)]
@@ -113,6 +116,7 @@ impl ListRequest {
                 break;
             }
 
+            let parts = parts.or_else(|| self.removed_jobs.as_ref()?.find(id, index));
             let job = match self.selection.if_visible(&*rows, parts) {
                 Some(mut parts) => self.selection.matches(&*rows, &mut parts).then(|| self.describe(&*rows, parts)),
                 None => Some(encode(&MissingJob { id, missing: true })),

@@ -40,6 +40,14 @@ pub fn list_schedules(view: &StateView, history: &History, scope: Option<&ReadSc
     AtIndex { index, value }
 }
 
+/// Lists the names of the schedules that the token can access.
+pub fn list_names(view: &StateView, scope: Option<&ReadScope>) -> AtIndex<Vec<Arc<str>>> {
+    let WithRows { index, rows, mut value } =
+        query_and_pin(view, |state| state.schedules().all().keys().cloned().collect::<Vec<_>>());
+    value.retain(|name| scope.is_none_or(|scope| is_in_scope(&*rows, name, scope)));
+    AtIndex { index, value }
+}
+
 /// Returns whether the token can access the queue that the schedule submits to.
 pub fn is_in_scope(rows: &dyn RowReader, name: &Arc<str>, scope: &ReadScope) -> bool {
     let spec = rows.read(keys::ScheduleSpec(Arc::clone(name)));

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use raftq_api::{
     Nothing, RunAnswer, ScheduleDefinition, ScheduleEditRequest, ScheduleListResponse, ScheduleRemovedResponse,
-    ScheduleRequest, ScheduleView, endpoints::ScheduleQuery, long_commands, write_environment,
+    ScheduleRequest, ScheduleView,
+    endpoints::{ScheduleNames, ScheduleQuery},
+    long_commands, write_environment,
 };
 use raftq_raft::{Consistency, StateView};
 use raftq_types::{
@@ -47,6 +49,11 @@ pub async fn schedules(call: ApiRequest) -> JsonResult<ScheduleListResponse<Sche
         add_recent_runs(&view, schedule, count);
     }
     Ok(JsonResponse::json(&ScheduleListResponse { schedules }).at_index(result.index))
+}
+
+pub async fn names(call: ApiRequest) -> JsonResult<ScheduleNames> {
+    let result = schedules::list_names(&call.view().await?, call.read_scope().as_ref());
+    Ok(JsonResponse::json(&ScheduleNames { names: result.value }).at_index(result.index))
 }
 
 pub async fn schedule(

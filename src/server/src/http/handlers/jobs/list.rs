@@ -1,6 +1,6 @@
 //! GET /v1/jobs: pages of jobs ordered by ID or priority, or a few examples of each kind of job.
 
-use std::ops::ControlFlow;
+use std::{ops::ControlFlow, sync::Arc};
 
 use raftq_api::{
     Field, JobRecord, Times,
@@ -42,12 +42,14 @@ pub async fn list(
     call: ApiRequest,
 ) -> JsonResult<JobListResponse<JobRecord>> {
     let wait_ms = params.wait_ms.unwrap_or(0);
+    let removed_jobs = params.wait_ms.map(|_| Arc::clone(&call.http.waiters.removed_jobs));
     let until = Instant::now() + parse_wait("wait_ms", wait_ms)?;
 
     let requester = call.requester()?;
     let mut request = call.with_times(|times| parse_query(params, times))?;
     request.selection.scope = call.read_scope();
     request.selection.redaction = call.redaction();
+    request.removed_jobs = removed_jobs;
 
     // The waiter is registered before the first read, so that no change is missed.
     let mut waiter = (wait_ms > 0).then(|| ListWaiter::register(&call, &request));
@@ -104,7 +106,13 @@ fn parse_query(params: JobListQuery, times: Times<'_>) -> Result<ListRequest, Ap
         return Err(ApiError::invalid("limit", "expected 1 to 1000 jobs per page"));
     }
     let fields = params.fields.as_deref().map(parse_fields).transpose()?.unwrap_or_else(Field::summary);
-    Ok(ListRequest { listing: list_mode(&params)?, limit, fields: fields.into(), selection: selector(params, times)? })
+    Ok(ListRequest {
+        listing: list_mode(&params)?,
+        limit,
+        fields: fields.into(),
+        selection: selector(params, times)?,
+        removed_jobs: None,
+    })
 }
 
 fn list_mode(params: &JobListQuery) -> Result<ListMode, ApiError> {

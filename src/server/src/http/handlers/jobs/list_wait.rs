@@ -230,8 +230,13 @@ async fn wait_for_match(
         }
 
         let listing = ListMode::ExplicitIds { ids: changed, start: IdsCursor::default() };
-        let probe =
-            ListRequest { listing, selection: request.selection.clone(), fields: [Field::Id].into(), ..*request };
+        let probe = ListRequest {
+            listing,
+            selection: request.selection.clone(),
+            fields: [Field::Id].into(),
+            limit: request.limit,
+            removed_jobs: request.removed_jobs.clone(),
+        };
         let view = call.view_at(Consistency::Local, 0, until.max(call.context.deadline)).await?;
         if run_blocking(move || Ok(!probe.execute(&view).value.jobs.is_empty())).await? {
             return Ok(true);

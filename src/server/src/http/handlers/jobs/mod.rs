@@ -18,6 +18,7 @@ mod leased;
 mod limit_differences;
 pub mod list;
 mod list_wait;
+pub mod outbox;
 pub mod output_upload;
 mod paging;
 pub mod read;

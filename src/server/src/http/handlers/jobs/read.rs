@@ -51,7 +51,27 @@ pub(crate) fn find(
     id: JobId,
     fields: &[Field],
 ) -> Result<WithRows<JobParts>, ApiError> {
-    let WithRows { index, rows, value } = read::read_job(view, id, fields);
+    if_visible(call, view, id, read::read_job(view, id, fields))
+}
+
+/// Like [`find`], but also finds a job that was just removed on success.
+pub(super) fn find_awaited(
+    call: &ApiRequest,
+    view: &StateView,
+    id: JobId,
+    fields: &[Field],
+) -> Result<WithRows<JobParts>, ApiError> {
+    let mut job = read::read_job(view, id, fields);
+    job.value = job.value.or_else(|| call.http.waiters.removed_jobs.find(id, job.index));
+    if_visible(call, view, id, job)
+}
+
+fn if_visible(
+    call: &ApiRequest,
+    view: &StateView,
+    id: JobId,
+    WithRows { index, rows, value }: WithRows<Option<JobParts>>,
+) -> Result<WithRows<JobParts>, ApiError> {
     let scope = call.read_scope();
     let visible_job = value.and_then(|mut parts| {
         let is_shown = scope.as_ref().is_none_or(|scope| scope.is_visible(&*rows, &mut parts));

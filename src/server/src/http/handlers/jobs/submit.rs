@@ -14,17 +14,27 @@ use crate::unknown_groups;
 
 /// Submits one job or a batch.
 pub async fn submit(call: ApiRequest) -> JsonResult<SubmitAnswer> {
-    let submission = decode(&call).await?;
-    let mut submission = unique_keys::expand_keys(&call, submission).await?;
+    let submission = prepare(&call, decode(&call).await?).await?;
+    let submission = store_environments(&call, submission).await?;
+
+    let submitted = propose(&call, submission).await?;
+    Ok(submitted.into_response(&call).await)
+}
+
+/// Applies the token's user and the defaults to decoded jobs, and checks what the state machine does not.
+pub(super) async fn prepare(call: &ApiRequest, mut submission: Submission) -> Result<Submission, ApiError> {
+    // Unique keys compare jobs as they are stored.
+    if let Some(user) = call.principal.run_as() {
+        submission.jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
+    }
+
+    let mut submission = unique_keys::expand_keys(call, submission).await?;
     if unknown_groups::depend_on_groups(&submission.jobs) {
         Box::pin(call.reject_unknown_groups(submission.jobs.iter_mut().collect())).await?;
     }
     set_default_tenants(&mut submission);
     set_default_policies(&mut submission);
-    let submission = store_environments(&call, submission).await?;
-
-    let submitted = propose(&call, submission).await?;
-    Ok(submitted.into_response(&call).await)
+    Ok(submission)
 }
 
 /// Decodes the jobs, and adds the request's information about their sender.
@@ -34,17 +44,11 @@ async fn decode(call: &ApiRequest) -> Result<Submission, ApiError> {
     let parent = headers::parent_job(&call.headers)?;
     let mut submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
 
-    for spec in submission.jobs.iter_mut().flatten() {
-        if parent.is_some() {
-            let spec = Arc::make_mut(spec);
-            spec.origin = parent.map(Origin::RunningJob);
-            if let Some(key) = &mut spec.key {
-                Arc::make_mut(key).sender = parent;
-            }
-        }
-        // Unique keys compare jobs as they are stored.
-        if let Some(user) = call.principal.run_as() {
-            run_as(spec, user);
+    for spec in submission.jobs.iter_mut().flatten().filter(|_| parent.is_some()) {
+        let spec = Arc::make_mut(spec);
+        spec.origin = parent.map(Origin::RunningJob);
+        if let Some(key) = &mut spec.key {
+            Arc::make_mut(key).sender = parent;
         }
     }
     Ok(submission)

@@ -10,7 +10,7 @@ use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Job};
 use tokio::time::Instant;
 
-use super::read::{LOG_LINES_MAX, find, parse_fields};
+use super::read::{LOG_LINES_MAX, find_awaited, parse_fields};
 use crate::{
     http::{
         error::ApiError,
@@ -80,7 +80,7 @@ fn poll_job(
     id: JobId,
     projection: &JobProjection,
 ) -> Result<PollResult, ApiError> {
-    let result = find(call, view, id, &projection.fields)?;
+    let result = find_awaited(call, view, id, &projection.fields)?;
     if !has_changed(params, &result.value.job) {
         return Ok(PollResult::Unchanged { index: result.index });
     }

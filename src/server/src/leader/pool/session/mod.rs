@@ -441,6 +441,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             Effect::Posted { .. }
             | Effect::Changed { .. }
             | Effect::Removed { .. }
+            | Effect::RemovedOnSuccess(_)
+            | Effect::Relayed(_)
             | Effect::GivenUp { .. }
             | Effect::Schedule { .. }
             | Effect::Observed(_) => {}
