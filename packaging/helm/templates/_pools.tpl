@@ -52,7 +52,7 @@ A pool with `replicas: 0` has no objects.
     {{- $_ := set $defaults "--disk" (include "raftq.megabytes" .pool.scratch) }}
   {{- end }}
 
-  {{- /* `raftq worker` rejects a repeated flag. */}}
+  {{- /* `raftq worker` rejects most repeated flags. */}}
   {{- $args := list (printf "--queue=%s" (join "," .pool.queues)) (printf "--slots=%d" (int .pool.slots)) }}
   {{- range $flag, $value := $defaults }}
     {{- if not (has $flag $given) }}{{ $args = append $args (printf "%s=%s" $flag $value) }}{{ end }}

@@ -1,6 +1,6 @@
 {{- /*
-Scales pools with KEDA, which reads GET /v1/demand. That route leaves out paused queues, and jobs that wait for a time, a dependency
-or a limit.
+Scales pools with KEDA, which reads GET /v1/demand. That route leaves out paused queues, jobs that wait for a time, a dependency
+or a limit, and jobs that don't fit a pod.
 
 A Deployment removes any of its pods, busy or not. A pool therefore only grows, until it is entirely idle and KEDA scales it to zero.
 */}}
@@ -24,11 +24,10 @@ A Deployment removes any of its pods, busy or not. A pool therefore only grows, 
 {{- if hasPrefix (printf "%s-" $part) $other }}{{ $busy = printf "%s|#(!%%\"%s-%s-*\")#" $busy $name $other }}{{ end }}
 {{- end }}
 
-{{- $kinds := $pool.autoscaling.kinds }}
-{{- if include "raftq.runsCommands" $worker }}{{ $kinds = list "exec" "sleep" }}{{ end }}
-{{- $url := printf "https://%s-api.%s.svc:7401/v1/demand?exact=true&workers=%s-%s-&queues=%s" $name $.Release.Namespace $name $part (join "," $pool.queues | urlquery) }}
-{{- with $kinds }}{{ $url = printf "%s&kinds=%s" $url (join "," . | urlquery) }}{{ end }}
-{{- $fitting := include "raftq.fittingDemand" (dict "part" $part "pool" $pool "worker" $worker) }}
+{{- $url := printf "https://%s-api.%s.svc:7401/v1/demand?workers=%s-%s-" $name $.Release.Namespace $name $part }}
+{{- range $parameter, $value := include "raftq.demandQuery" (dict "part" $part "pool" $pool "worker" $worker) | fromJson }}
+{{- if $value }}{{ $url = printf "%s&%s=%s" $url $parameter (urlquery $value) }}{{ end }}
+{{- end }}
 ---
 apiVersion: keda.sh/v1alpha1
 kind: TriggerAuthentication
@@ -60,13 +59,13 @@ spec:
       behavior:
         scaleDown: { selectPolicy: Disabled }
     scalingModifiers:
-      # The number of pods. GJSON cannot add, so the formula counts the jobs of the first shape, and one job for each other shape.
-      # Without waiting jobs, 1 keeps the pool as it is. `busy` would add pods during a rollout, because it includes stopping pods.
-      formula: "shapes > 0 ? busy + ceil((jobs + shapes - 1) / {{ int $pool.slots }}) : (busy > 0 ? 1 : 0)"
+      # The number of pods. Without waiting jobs, 1 keeps the pool as it is.
+      # `busy` would add pods during a rollout, because it includes stopping pods.
+      formula: "needed > 0 ? busy + needed : (busy > 0 ? 1 : 0)"
       target: "1"
       metricType: AverageValue
   triggers:
-    {{- range $trigger, $path := dict "busy" (printf "%s|#" $busy) "shapes" (printf "%s|#" $fitting) "jobs" (printf "[%s|0.jobs,!0].0" $fitting) }}
+    {{- range $trigger, $path := dict "busy" (printf "%s|#" $busy) "needed" "workers_needed" }}
     - name: {{ $trigger }}
       type: metrics-api
       metadata:
@@ -78,40 +77,24 @@ spec:
 {{- end }}
 {{- end }}
 
-{{- /*
-The GJSON path of the entries of `demand` that fit a pod: dict "part" "worker" "pool" $pool "worker" CONTAINER
-`[PATH,!0].0` is PATH, or 0 if it is missing.
-*/}}
-{{- define "raftq.fittingDemand" -}}
+{{- /* The parameters that describe a pod's worker to GET /v1/demand, as JSON: dict "part" "worker" "pool" $pool "worker" CONTAINER */}}
+{{- define "raftq.demandQuery" -}}
 {{- $flags := concat .worker.command .worker.args | join " " }}
-{{- $conditions := list }}
-{{- if include "raftq.runsCommands" .worker }}
-  {{- range $need, $amount := include "raftq.capacity" . | fromJson }}
-    {{- $conditions = append $conditions (printf "needs.%s<=%s" $need $amount) }}
-  {{- end }}
-{{- end }}
+{{- $runsCommands := include "raftq.runsCommands" .worker }}
+{{- $query := dict "queues" (join "," .pool.queues) "kinds" (join "," .pool.autoscaling.kinds) "slots" (int .pool.slots | toString) }}
+{{- if $runsCommands }}{{ $_ := mergeOverwrite $query (include "raftq.capacity" . | fromJson) (dict "kinds" "exec,sleep") }}{{ end }}
+{{- $_ := set $query "gpu_jobs_only" (contains "--gpu-jobs-only" $flags) }}
 
-{{- /* The named resources, with an empty amount for a label. */}}
-{{- $offered := dict }}
-{{- range regexFindAll "--resource[= ][^ ]+" $flags -1 }}
-  {{- $pair := substr (len "--resource=") (len .) . | splitn "=" 2 }}
-  {{- $_ := set $offered $pair._0 ($pair._1 | default "") }}
-{{- end }}
+{{- $resources := list }}
+{{- range regexFindAll "--resource[= ][^ ]+" $flags -1 }}{{ $resources = append $resources (substr (len "--resource=") (len .) .) }}{{ end }}
+{{- $gpus := "" }}
 {{- range $resource, $amount := dig "resources" "limits" dict .worker }}
-  {{- if or (hasSuffix "/gpu" $resource) (hasPrefix "nvidia.com/mig-" $resource) }}{{ $_ := set $offered "gpu" (toString $amount) }}{{ end }}
+  {{- if or (hasSuffix "/gpu" $resource) (hasPrefix "nvidia.com/mig-" $resource) }}{{ $gpus = toString $amount }}{{ end }}
 {{- end }}
-{{- if and (contains "--gpus" $flags) (not $offered.gpu) }}
+{{- if and (contains "--gpus" $flags) (not $gpus) }}
   {{- fail (printf "cannot autoscale %s: KEDA must know how many GPUs a pod offers; set a limit such as nvidia.com/gpu" .part) }}
-{{- else if and (include "raftq.runsCommands" .worker) (not (contains "--gpus" $flags)) }}
-  {{- $_ := unset $offered "gpu" }}
+{{- else if and $gpus (or (contains "--gpus" $flags) (not $runsCommands)) }}
+  {{- $resources = append $resources (printf "gpu=%s" $gpus) }}
 {{- end }}
-{{- if contains "--gpu-jobs-only" $flags }}{{ $conditions = append $conditions "resources.gpu>0" }}{{ end }}
-
-{{- $missing := "[resources,!{}].0|@keys" }}
-{{- range $resource, $amount := $offered }}
-  {{- $missing = printf "%s|#(!=%q)#" $missing $resource }}
-  {{- if $amount }}{{ $conditions = append $conditions (printf "[resources.%s,!0].0<=%s" (replace "." "\\." $resource) $amount) }}{{ end }}
-{{- end }}
-{{- $conditions = append $conditions (printf "[%s|#].0==0" $missing) -}}
-demand{{ range $conditions }}|#({{ . }})#{{ end }}
+{{- set $query "resources" (join "," $resources) | toJson }}
 {{- end }}
