@@ -65,9 +65,10 @@ def test_examples_with_minimal_tokens_run(tmp_path_factory: pytest.TempPathFacto
 
     ((deploy, changes),) = re.findall(r"raftq-python (deploy .*?)\n(.*?)```", PAGE, re.DOTALL)
     worker = ["-m", "django", "raftq_worker", "--slots", "1", "--import", "shop.reminders"]
-    with JoinedCluster(tmp_path_factory.mktemp("cluster")) as cluster, running(*worker, cwd=project, env=environment("work")):
-        assert run("submit", "-c", PROGRAM).stdout == "['welcome, ann', 'welcome, ann'] come back, bob\n"
+    with JoinedCluster(tmp_path_factory.mktemp("cluster")) as cluster:
         assert run("operate", "-m", "raftq", *deploy.split()).stdout == changes
+        with running(*worker, cwd=project, env=environment("work")):
+            assert run("submit", "-c", PROGRAM).stdout == "['welcome, ann', 'welcome, ann'] come back, bob\n"
         assert run("operate", "-m", "raftq", *deploy.split(), "shop.tasks").stdout == changes.replace("create   ", "unchanged")
 
     # The cluster has stopped, so a job that escaped from the test switch or the fixture would fail its test.

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pathlib
 import socket
 import sysconfig
+import threading
 from datetime import timedelta
 
 import pytest
@@ -59,8 +60,10 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
 
 def test_worker_creates_schedule_once_its_limit_is_defined(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
     client.task("limited", queue="limited", cron="@yearly", limits=["defined-later"])(lambda: None)
-    syncing = sync_in_background(client, client.functions.schedules, print)
-    eventually(lambda: "defined-later" in caplog.text)
+    is_checked = threading.Event()
+    syncing = sync_in_background(client, client.functions.schedules, is_checked.set, print)
+    assert is_checked.wait(60)
+    assert "defined-later" in caplog.text
 
     client.set_limit("defined-later", max=1)
     syncing.join(60)

@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import datetime
+import os
 import pathlib
+import subprocess
+import sys
 import time
 from typing import Any, cast
 
 import pytest
-from conftest import Run
-from fake_node import Mock, refusal
-from local_cluster import binary
+from conftest import PACKAGE, Run, eventually
+from local_cluster import Cluster, binary
 
 import raftq
 from raftq.functions.schedules import sync_schedules
@@ -96,18 +98,28 @@ def test_prune_leaves_schedule_and_runs_of_another_queue(node: Node) -> None:
     assert run.refresh().status == "queued"
 
 
-def test_forbidden_schedules_share_one_warning(mock: Mock, caplog: pytest.LogCaptureFixture) -> None:
-    mock.answers = [refusal("forbidden", 403)] * 2
-    client = raftq.Client(mock.address)
-    for name in ("report", "cleanup"):
-        client.task(name, cron="@daily")(lambda: None)
+def test_worker_that_may_not_create_its_schedule_starts_only_after_a_deploy(tmp_path: pathlib.Path) -> None:
+    (tmp_path / "periodic.py").write_text(MODULE.format(queue="ticks"))
+    command = [sys.executable, "-m", "raftq", "worker", "periodic", "--slots", "1", "--ready-file", "ready"]
 
-    sync_schedules(client, client.functions.schedules)
+    with Cluster(tmp_path / "cluster", 1) as cluster:
+        cluster.require_tokens()
 
-    (record,) = caplog.records
-    assert record.levelname == "WARNING"
-    assert "report, cleanup" in record.getMessage()
-    assert "this is expected if" in record.getMessage()
+        def options(user: str, roles: str) -> dict[str, Any]:
+            variables = {"RAFTQ_SERVER": cluster.servers, "RAFTQ_TOKEN": cluster.create_token(user, roles, "--queue", "ticks")}
+            return {"cwd": tmp_path, "env": {**os.environ, **variables, "PYTHONPATH": str(PACKAGE / "src")}}
+
+        as_worker = options("worker", "work,submit")
+        early = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False, **as_worker)
+        assert early.returncode == 2
+        assert "cannot create the missing schedule for periodic:tick" in early.stderr
+
+        subprocess.run([*command[:3], "deploy", "periodic", "--app", "shop"], check=True, **options("deploy", "operate"))
+        with subprocess.Popen(command, **as_worker) as worker:
+            try:
+                eventually((tmp_path / "ready").exists)
+            finally:
+                worker.terminate()
 
 
 def test_periodic_function_with_required_arguments_is_rejected() -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import logging
 import threading
+import time
 from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any
 
 from .._wire.request import segment
-from ..errors import Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
+from ..errors import ApiError, Conflict, Error, Forbidden, Invalid, NotFound, TooLarge, Unauthorized
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -76,35 +77,38 @@ def cancel_waiting_runs(client: Client, function: str, queue: str) -> None:
 
 
 def sync_in_background(
-    client: Client, schedules: Mapping[str, dict[str, Any]], on_conflict: Callable[[Conflict], object]
+    client: Client, schedules: Mapping[str, dict[str, Any]], on_checked: Callable[[], object], abort: Callable[[ApiError], object]
 ) -> threading.Thread:
     """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
 
     def sync() -> None:
         try:
-            sync_schedules(client, dict(schedules))
-        except Conflict as error:
-            on_conflict(error)
+            sync_schedules(client, dict(schedules), on_checked)
+        except ApiError as error:
+            abort(error)
 
     thread = threading.Thread(target=sync, name="raftq schedules", daemon=True)
     thread.start()
     return thread
 
 
-def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None:
+def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]], on_checked: Callable[[], object] = lambda: None) -> None:
     """Creates or updates the schedules, retrying after transient errors and until their limits are defined.
 
-    Raises `Conflict` if another application has the name of a schedule.
+    Raises `Conflict` if another application has the name of a schedule, and `Forbidden` if a schedule is missing and the token
+    cannot create it. Calls `on_checked`, possibly several times, once neither is the case.
     """
     pause = threading.Event()
     postponed: set[str] = set()
-    forbidden: dict[str, list[str]] = {}
+    forbidden: dict[str, Forbidden] = {}
     while schedules:
+        if postponed >= schedules.keys():
+            on_checked()
         name, definition = next(iter(schedules.items()))
         try:
             _define(client, name, definition)
         except Forbidden as error:
-            forbidden.setdefault(str(error), []).append(name)
+            forbidden[name] = error
         except (Invalid, TooLarge, Unauthorized) as error:
             if name not in postponed:
                 log.error("cannot create or update the schedule for %s: %s", name, error)
@@ -121,13 +125,27 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]]) -> None
             continue
         del schedules[name]
 
-    # A worker's token normally lacks the role, and the cluster checks that before it says whether a deploy owns the schedule.
-    for cause, names in forbidden.items():
-        log.warning(
-            "cannot create or update the schedule for %s: %s; this is expected if `raftq-python deploy` manages the schedule",
-            ", ".join(names),
-            cause,
-        )
+    if forbidden:
+        _require_existing(client, forbidden)
+    on_checked()
+
+
+def _require_existing(client: Client, forbidden: Mapping[str, Forbidden]) -> None:
+    """A worker's token normally cannot create schedules, which a deploy must therefore have declared."""
+    while True:
+        try:
+            existing = client.request("GET", "/v1/schedule-names")["names"]
+            break
+        except (Forbidden, Unauthorized, NotFound):
+            raise
+        except Error as error:
+            log.info("cannot list the schedules, retrying: %s", error)
+            time.sleep(PAUSE_S)
+
+    if missing := [name for name in forbidden if name not in existing]:
+        cause = forbidden[missing[0]]
+        hint = "run `raftq-python deploy` before you start the worker"
+        raise Forbidden(f"cannot create the missing schedule for {', '.join(missing)}: {cause}; {hint}", cause.details)
 
 
 def _define(client: Client, name: str, wanted: dict[str, Any]) -> None:
