@@ -4,18 +4,23 @@ from __future__ import annotations
 
 import os
 import pathlib
-import shutil
-import signal
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+import uuid
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from importlib import import_module
 from typing import Any
 
+import django
+import local_postgres
 import psycopg
 import pytest
+from django.core.management import call_command
+from django.db import connections
+from local_cluster import binary, clean_environment, run_raftq
 
 from raftq.testing import Node
 
@@ -32,20 +37,25 @@ def eventually(probe: Callable[[], Any]) -> Any:
     return value
 
 
-class Postgres:
-    """A server that listens only on a Unix socket in `directory`."""
+def create_outbox(database: str) -> None:
+    with psycopg.connect(database) as connection:
+        connection.execute(run_raftq("relay", "--print-schema"))
 
-    def __init__(self, directory: str) -> None:
-        self.variables = {"PGHOST": directory, "PGPORT": "5432", "PGUSER": "app", "PGDATABASE": "postgres"}
 
+class Postgres(local_postgres.Postgres):
     def query(self, sql: str) -> list[Any]:
-        with psycopg.connect(host=self.variables["PGHOST"], port=5432, user="app", dbname="postgres") as connection:
+        with psycopg.connect(self.url) as connection:
             return connection.execute(sql).fetchall()
 
-    def is_ready(self) -> bool:
-        with suppress(psycopg.OperationalError):
-            return bool(self.query("SELECT 1"))
-        return False
+    def new_database(self, *, has_outbox: bool = True) -> str:
+        """Returns the URL of an empty database."""
+        name = f"test_{uuid.uuid4().hex}"
+        with psycopg.connect(self.url, autocommit=True) as connection:
+            connection.execute(f"CREATE DATABASE {name}")
+        url = self.url.removesuffix("postgres") + name
+        if has_outbox:
+            create_outbox(url)
+        return url
 
     def connections(self, application: str) -> int:
         return len(self.query(f"SELECT FROM pg_stat_activity WHERE application_name = '{application}'"))
@@ -58,23 +68,8 @@ class Postgres:
 
 @pytest.fixture(scope="session")
 def postgres() -> Iterator[Postgres]:
-    # PostgreSQL refuses to run as root.
-    user = "nobody" if os.geteuid() == 0 else None
-    with tempfile.TemporaryDirectory() as directory:
-        if user:
-            shutil.chown(directory, user)
-
-        create = ["initdb", "--no-sync", "--auth=trust", "--username=app", "--locale=C", "--encoding=UTF8", "data"]
-        subprocess.run(create, cwd=directory, user=user, check=True)
-
-        serve = ["postgres", "-D", "data", "-F", "-h", "", "-p", "5432", "-k", directory]
-        with subprocess.Popen(serve, cwd=directory, user=user) as process:
-            try:
-                server = Postgres(directory)
-                eventually(server.is_ready)
-                yield server
-            finally:
-                process.send_signal(signal.SIGQUIT)
+    with Postgres() as server:
+        yield server
 
 
 @pytest.fixture(scope="session")
@@ -92,6 +87,58 @@ def environment(node: Node, postgres: Postgres) -> Iterator[None]:
         for name, value in {"RAFTQ_SERVER": node.address, **postgres.variables}.items():
             patch.setenv(name, value)
         yield
+
+
+@pytest.fixture(scope="module")
+def tasks(environment: None) -> Iterator[Any]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(HERE / "shop")
+        patch.setenv("DJANGO_SETTINGS_MODULE", "shop_settings")
+        django.setup()
+        call_command("migrate", run_syncdb=True, verbosity=0)
+        yield import_module("orders.tasks")
+        connections.close_all()
+
+
+class Relay:
+    """A `raftq relay` process, which a `with` block kills at its end."""
+
+    def __init__(self, database: str, variables: Mapping[str, str]) -> None:
+        self._command = [binary(), "relay", "--database", database]
+        self._environment = {**clean_environment(), **variables}
+        self._log = tempfile.NamedTemporaryFile("a+")  # noqa: SIM115  `__exit__` closes the file.
+        self.start()
+
+    def start(self) -> None:
+        self._log.truncate(0)
+        self.process = subprocess.Popen(self._command, env=self._environment, stderr=self._log)
+
+    def kill(self) -> None:
+        self.process.kill()
+        self.process.wait()
+
+    @property
+    def log(self) -> str:
+        return pathlib.Path(self._log.name).read_text()
+
+    def wait_for(self, text: str) -> None:
+        eventually(lambda: text in self.log or self.process.poll() is not None)
+        assert text in self.log
+
+    def __enter__(self) -> Relay:  # noqa: PYI034
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.kill()
+        print(self.log)
+        self._log.close()
+
+
+@contextmanager
+def relaying(database: str, variables: Mapping[str, str]) -> Iterator[Relay]:
+    with Relay(database, variables) as relay:
+        relay.wait_for("relaying")
+        yield relay
 
 
 @contextmanager

@@ -9,7 +9,6 @@ import subprocess
 import sys
 import unittest
 import uuid
-from collections.abc import Iterator
 from contextlib import AbstractContextManager, suppress
 from datetime import timedelta
 from importlib import import_module
@@ -33,17 +32,6 @@ from raftq.django.backend import RaftqBackend, with_options
 from raftq.testing import Node
 
 MANAGE = str(HERE / "shop/manage.py")
-
-
-@pytest.fixture(scope="module")
-def tasks(environment: None) -> Iterator[Any]:
-    with pytest.MonkeyPatch.context() as patch:
-        patch.syspath_prepend(HERE / "shop")
-        patch.setenv("DJANGO_SETTINGS_MODULE", "shop_settings")
-        django.setup()
-        call_command("migrate", run_syncdb=True, verbosity=0)
-        yield import_module("orders.tasks")
-        connections.close_all()
 
 
 def worker(*options: str) -> AbstractContextManager[subprocess.Popen[bytes]]:
@@ -362,7 +350,7 @@ def test_unique_task_after_a_failure_runs_again(tasks: Any) -> None:
 def test_periodic_task_is_deployed_and_runs_in_the_fixture(tasks: Any) -> None:
     client = get_client()
     changes = client.deploy("shop", dry_run=True)
-    assert [change.name for change in changes] == ["orders.tasks.audit", "audit"]
+    assert [change.name for change in changes] == ["orders.tasks.audit", "orders.tasks.restock", "audit"]
     with Node() as node, node.worker(client):
         node.advance(timedelta(days=1))
         job = client.job(1).wait(60)
@@ -375,6 +363,17 @@ def test_periodic_task_is_deployed_and_runs_in_the_fixture(tasks: Any) -> None:
         with_options(tasks.audit, cron="@daily")
     with pytest.raises(TypeError, match="missing a required argument"):
         with_options(cron="@daily")(tasks.read)
+
+
+def test_handler_of_a_task_and_of_a_periodic_task_learns_of_the_failure(tasks: Any) -> None:
+    with Node() as node, node.worker(get_client()) as client:
+        failed = [job_of(tasks.ship.enqueue(7)).id, client.run_schedule("orders.tasks.restock").id]
+        eventually(lambda: client.count(name="orders.tasks.apologize") == 2)
+        results = [job.wait(60).result for job in client.jobs(name="orders.tasks.apologize")]
+    assert sorted(results, reverse=True) == [[order, job, "orders.tasks.OutOfStock"] for order, job in zip((7, 0), failed)]
+
+    with pytest.raises(TypeError, match="cannot take the arguments"):
+        with_options(tasks.echo, on_failure_job=tasks.apologize)
 
 
 def test_fetched_result_equals_the_enqueued_result(tasks: Any) -> None:

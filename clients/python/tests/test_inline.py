@@ -79,6 +79,12 @@ def test_option_with_an_effect_is_rejected_before_the_call(
     assert not jobs
 
 
+def test_debounced_function_runs_at_each_call(client: raftq.Client) -> None:
+    function = client.task("one", debounce_ms=60_000)(lambda: 1)
+    with client.testing():
+        assert [function.delay().get(), function.delay().get()] == [1, 1]
+
+
 def test_job_above_the_size_limit_is_rejected(client: raftq.Client) -> None:
     with client.testing(run=False), pytest.raises(NotImplementedError, match=f"1 MiB {NEEDS_NODE}"):
         client.submit(kind="act", args="x" * 1_500_000)

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Callable
 
 import pytest
+from conftest import eventually
 from joined_cluster import JoinedCluster
 from local_cluster import ROOT, Cluster
 from package import PACKAGE, install, run
@@ -131,21 +132,20 @@ def test_worker_without_client_library_runs_job(tmp_path: pathlib.Path) -> None:
             assert process.communicate()[0] == "sending to ann\n"
 
 
-@pytest.mark.parametrize("failure", ["raise FileNotFoundError(path)", "import os; os._exit(1)"], ids=["error", "crash"])
-def test_callback_of_production_guide_follows_failure(
-    manual: pathlib.Path, environment: dict[str, str], start: Start, failure: str
+def test_handler_of_production_guide_follows_failure(
+    client: raftq.Client, manual: pathlib.Path, environment: dict[str, str], start: Start
 ) -> None:
     (example,) = re.findall(r"```python\n(.*?)```", (ROOT / "docs/guides/production.md").read_text(), re.DOTALL)
-    functions, submission = example.replace("raise FileNotFoundError(path)", failure).split("group = ", 1)
-    (manual / "imports.py").write_text(f"import raftq\nclient = raftq.Client()\n{functions}")
+    (manual / "imports.py").write_text(f"import raftq\nclient = raftq.Client()\n{example}")
     worker = start("-m", "raftq", "worker", "imports", "--slots", "1")
 
     try:
-        printed = run(sys.executable, "-c", f"from imports import *\ngroup = {submission}", cwd=manual, env=environment)
+        run(sys.executable, "-c", "from imports import *; import_file.delay('users.csv')", cwd=manual, env=environment)
+        eventually(lambda: client.count(name="imports:mark_failed", state="succeeded"))
     finally:
-        end(worker)
+        printed = end(worker)
 
-    assert printed == "could not import users.csv\n"
+    assert printed == "could not import users.csv: FileNotFoundError\n"
 
 
 def test_functions_of_the_manual_need_no_cluster(manual: pathlib.Path, environment: dict[str, str]) -> None:

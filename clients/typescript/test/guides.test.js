@@ -38,7 +38,10 @@ console.log((await webhook.info()).state); // scheduled
 service.closeAllConnections();
 `,
   "guides/batches.md": "",
-  "guides/production.md": "",
+  "guides/production.md": `
+const handled = { filter: 'kind = "mark-failed"', state: "succeeded" } as const;
+while ((await Array.fromAsync(raftq.listJobs(handled))).length === 0);
+`,
   "about/migrating-from-bullmq.md": "",
   "guides/workflows.md": `
 import { EventEmitter, once } from "node:events";

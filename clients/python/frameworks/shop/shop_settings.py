@@ -10,6 +10,7 @@ DATABASES["pooled"]["OPTIONS"] = {"pool": {"min_size": 1, "max_size": 1, "timeou
 TASKS = {
     "immediate": {"BACKEND": "django.tasks.backends.immediate.ImmediateBackend", "QUEUES": ["inline"]},
     "default": {"BACKEND": "raftq.django.backend.RaftqBackend", "QUEUES": ["default", "urgent", "idle"]},
+    "outbox": {"BACKEND": "raftq.django.backend.RaftqBackend", "OPTIONS": {"OUTBOX": "default"}},
     "retrying": {
         "BACKEND": "raftq.django.backend.RaftqBackend",
         "QUEUES": [],

@@ -61,6 +61,7 @@ from .errors import (
 )
 from .events import Event
 from .functions import ChildCall, Function, Pending, current_task
+from .functions.pending import OutboxEntry
 from .group import Group
 from .worker import Worker
 from .worker.failures import Failure
@@ -115,6 +116,7 @@ __all__ = [
     "NotFinal",
     "NotFound",
     "NotLeader",
+    "OutboxEntry",
     "OutcomeUnknown",
     "OutputIncomplete",
     "Pending",

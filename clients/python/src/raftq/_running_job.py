@@ -175,7 +175,13 @@ def _current_job() -> int | None:
 
 
 def parent_header(*, is_submission: bool = True) -> str:
-    """Returns the header line that names the current handler's job, or else the job that runs in this process."""
+    """Returns the header line that names the sender."""
+    job_id = sender(is_submission=is_submission)
+    return "" if job_id is None else f"raftq-parent-job: {job_id}\r\n"
+
+
+def sender(*, is_submission: bool = True) -> int | None:
+    """Returns the current handler's job, or else the job that runs in this process."""
     if is_submission:
         check_submission()
 
@@ -194,4 +200,4 @@ def parent_header(*, is_submission: bool = True) -> str:
             f"cannot submit: {TIME_VARIABLE} is set without {JOB_VARIABLE}, so the jobs would belong to no run; pass the ID of "
             f"the running job in {JOB_VARIABLE}, or use `raftq schedule backfill`"
         )
-    return f"raftq-parent-job: {job_id}\r\n" if job_id.isascii() and job_id.isdigit() else ""
+    return int(job_id) if job_id.isascii() and job_id.isdigit() else None

@@ -30,24 +30,23 @@ class SubmitHooks:
 
     def apply(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
         """Runs the hooks in the caller's thread and context, so that they can read the current trace or tenant."""
-        if not self._hooks:
-            return spec
+        return _with_handler(spec, self._apply_to_one) if self._hooks else spec
+
+    def finish(self, spec: Mapping[str, Any], idempotency_key: str | None) -> dict[str, Any]:
+        """Returns the wire format of a single submission."""
+        is_keyed = idempotency_key is not None and self._hooks
+        return serialize_spec(_with_handler(spec, self._apply_keyed) if is_keyed else self.apply(spec))
+
+    def _apply_to_one(self, spec: Mapping[str, Any]) -> dict[str, Any]:
         # Copy the containers that a hook might extend, because they can belong to the caller or to a decorator.
         copied = {name: value.copy() if isinstance(value, (dict, list)) else value for name, value in spec.items()}
         for hook in self._hooks:
             hook(cast("Spec", copied))
         return copied
 
-    def finish(self, spec: Mapping[str, Any], idempotency_key: str | None) -> dict[str, Any]:
-        """Returns the wire format of a single submission."""
-        return serialize_spec(self.apply(spec) if idempotency_key is None else self._apply_keyed(spec))
-
-    def _apply_keyed(self, spec: Mapping[str, Any]) -> Mapping[str, Any]:
-        """Like `apply`, but omits the trace context that hooks add, because every try of a key must have the same bytes."""
-        if not self._hooks:
-            return spec
-
-        hooked = dict(self.apply(spec))
+    def _apply_keyed(self, spec: Mapping[str, Any]) -> dict[str, Any]:
+        """Omits the trace context that hooks add, because every try of a key must have the same bytes."""
+        hooked = self._apply_to_one(spec)
         if isinstance(hooked.get("meta"), Mapping):
             original_meta = spec.get("meta") or {}
             meta = {name: value for name, value in hooked.pop("meta").items() if name not in TRACE_FIELDS}
@@ -58,3 +57,11 @@ class SubmitHooks:
 
     def apply_all(self, specs: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
         return map(self.apply, specs)
+
+
+def _with_handler(spec: Mapping[str, Any], apply: Callable[[Mapping[str, Any]], dict[str, Any]]) -> dict[str, Any]:
+    """The job that handles a failure needs the caller's context too, such as a tenant that a hook puts in `meta`."""
+    hooked = apply(spec)
+    if isinstance(hooked.get("on_failure_job"), Mapping):
+        hooked["on_failure_job"] = apply(hooked["on_failure_job"])
+    return hooked

@@ -8,6 +8,7 @@ async with raftq.aio.Client("n1:7401,n2:7401") as client:
 from __future__ import annotations
 
 import asyncio
+import uuid
 from collections import deque
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from concurrent.futures import Future
@@ -17,6 +18,7 @@ from itertools import zip_longest
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
 from . import _endpoints as endpoints
+from . import _outbox
 from ._batching.queue import is_mergeable
 from ._batching.senders import Batchers
 from ._batching.tasks import TaskBatcher
@@ -124,6 +126,16 @@ class Client(PicklableClient):
         else:
             submitted = await self.call(endpoints.submit(encodable).with_key(idempotency_key))
         return self._submitted(submitted)
+
+    async def submit_in(self, connection: Any, /, **spec: Unpack[SubmitOptions]) -> OutboxEntry:
+        """Submits a job if the transaction of an asynchronous psycopg connection or cursor commits."""
+        row = _outbox.Row.of(self._hooks.finish(spec, None))
+        await _outbox.insert_async(connection, row)
+        return OutboxEntry(self, row.id)
+
+    def outbox_entry(self, entry_id: str | uuid.UUID) -> OutboxEntry:
+        """Returns the handle that has this `id`, without a request."""
+        return OutboxEntry(self, _outbox.parse_id(entry_id))
 
     async def submit_all(self, specs: Iterable[Spec], *, once: bool = False) -> list[Job]:
         """Submits up to 10,000 jobs atomically.
@@ -393,6 +405,32 @@ class Client(PicklableClient):
 
     async def __aexit__(self, *_: object) -> None:
         await self.close()
+
+
+class OutboxEntry:
+    """A handle to a row of the outbox; see `raftq.OutboxEntry`."""
+
+    def __init__(self, client: Client, row_id: str) -> None:
+        self._client = client
+        self.id = row_id
+
+    async def job(self, timeout: float | None = None) -> Job:
+        """Waits for the row's job to exist. Raises the cluster's rejection, or `TimeoutError` after `timeout` seconds."""
+        waiter = _outbox.RowWaiter(self.id, timeout)
+        job_id = None
+        with current_loan.get()():
+            while job_id is None:
+                try:
+                    job_id = await self._client.call(waiter.call(), waiter.left)
+                except Error as error:
+                    await asyncio.sleep(waiter.delay_after(error, has_reached_node=self._client._nodes.reached))  # noqa: SLF001
+        return Job(self._client, job_id)
+
+    async def get(self, timeout: float | None = None) -> Any:
+        """Waits for the job and then for its result."""
+        waiter = _outbox.RowWaiter(self.id, timeout)
+        job = await self.job(timeout)
+        return (await job.wait(waiter.remaining)).result
 
 
 class Job(JobFields):

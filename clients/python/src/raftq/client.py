@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import uuid
 from collections.abc import Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from concurrent import futures
 from contextlib import contextmanager, nullcontext
@@ -16,6 +17,7 @@ from ._batching.senders import Batchers
 from ._batching.threads import ThreadBatcher
 from ._blocking_job import Job as Job  # noqa: PLC0414  Other modules import the handle together with the client.
 from ._endpoints import BulkResult
+from ._outbox import parse_id
 from ._output import POLL_INTERVAL_S
 from ._pickling import PicklableClient
 from ._slot_loan import blocking_wait
@@ -31,6 +33,7 @@ from .functions import AsyncFunction, Decorator, Function, FunctionRegistry, Pen
 from .functions.application import Application, QueueSettings
 from .functions.chain import build_chain
 from .functions.deploy import Change, DeployOptions, deploy
+from .functions.pending import OutboxEntry, insert
 from .group import Group, JobArray, array_specs
 from .job import JobWaiter
 from .spec import FunctionOptions, LimitSettings, Spec, SubmitOptions, Timing
@@ -111,6 +114,14 @@ class Client(BaseClient, PicklableClient):
         Concurrent calls share requests automatically. Pass an `idempotency_key` to make your own retries safe.
         """
         return self._submit_finished(self._hooks.finish(spec, idempotency_key), idempotency_key)
+
+    def submit_in(self, connection: Any, /, **spec: Unpack[SubmitOptions]) -> OutboxEntry[Any]:
+        """Submits a job if the transaction of a psycopg connection or cursor commits; see docs/guides/outbox.md."""
+        return insert(self, connection, spec)
+
+    def outbox_entry(self, entry_id: str | uuid.UUID) -> OutboxEntry[Any]:
+        """Returns the handle that has this `id`, without a request."""
+        return OutboxEntry(self, parse_id(entry_id))
 
     def _submit_finished(self, encodable: Mapping[str, Any], idempotency_key: str | None) -> Job:
         flush_deferred_jobs.get()()  # Another thread might send this job.

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import difflib
+import inspect
 import math
 from base64 import b64decode, b64encode
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any, Literal, TypedDict, Union
+from typing import Any, Literal, Protocol, TypedDict, Union, runtime_checkable
 
 from ._codec.plain import LEAVES, json_copy
 
@@ -30,6 +31,16 @@ class CallKey(str):
     """A `unique` key that was derived from a call instead of chosen by the caller."""
 
     __slots__ = ()
+
+
+@runtime_checkable
+class FailureHandler(Protocol):
+    """A registered function or a Django task, as the `on_failure_job` of another."""
+
+    @property
+    def _signature(self) -> inspect.Signature | None: ...
+
+    def spec(self, *args: Any, **kwargs: Any) -> Spec: ...
 
 
 class Needs(TypedDict, total=False):
@@ -125,6 +136,7 @@ class FunctionOptions(Options, Shorthands, Timing, total=False):
     retry_on: type[BaseException] | tuple[type[BaseException], ...] | list[type[BaseException]]
     unique_call: bool
     remove: bool
+    on_failure_job: FailureHandler | Spec | None
     #: Only for the decorator: the plain kind that the function serves.
     kind: str
     #: Only for `using`: makes it safe to repeat the call.
@@ -169,6 +181,7 @@ class Spec(Options, Work, _Named, total=False):
     ops: list[Op]
     later_expire_ms: list[int | None]
     environment: dict[str, str]
+    on_failure_job: Spec
 
 
 class SubmitOptions(Spec, Shorthands, total=False):
@@ -211,6 +224,10 @@ def serialize_spec(spec: Mapping[str, Any], groups: Sequence[str] = ()) -> dict[
         fields["args"] = json_copy(fields["args"])
     if fields.get("ops"):
         fields["ops"] = [serialize_spec(op, groups) for op in fields["ops"]]
+    if (handler := fields.get("on_failure_job")) is not None:
+        if not isinstance(handler, Mapping):
+            raise TypeError("invalid on_failure_job: expected a spec, such as the result of a function's `spec(...)`")
+        fields["on_failure_job"] = serialize_spec(handler)
     return fields
 
 

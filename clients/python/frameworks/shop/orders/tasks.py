@@ -10,6 +10,7 @@ from django.dispatch import receiver
 from django.tasks import TaskContext, TaskResult, task
 from django.tasks.signals import task_finished
 
+import raftq
 from raftq.django.backend import with_options
 
 from .models import Event, Order
@@ -99,6 +100,30 @@ def count_by_year() -> dict[int, int]:
 @task
 def return_a_set() -> set[int]:
     return {1}
+
+
+@task
+def apologize(order: int) -> list[Any]:
+    (failed,) = raftq.current_task().inputs()
+    return [order, failed.id, failed.reason]
+
+
+@with_options(on_failure_job=apologize)
+@task
+def ship(order: int) -> None:
+    raise OutOfStock
+
+
+@with_options(every_ms=365 * 86_400_000, on_failure_job=apologize.spec(0))
+@task
+def restock() -> None:
+    raise OutOfStock
+
+
+@task(backend="outbox")
+def fetch_page(page: int) -> None:
+    if page < 3:
+        with_options(fetch_page, unique="pages").enqueue(page + 1)
 
 
 @receiver(task_finished)

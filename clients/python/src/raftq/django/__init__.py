@@ -6,7 +6,7 @@
 In Django 5.2, the backend requires `django-tasks`. The other parts also work with the functions of `@client.task` alone.
 """
 
-from ._commit import delay_on_commit
+from ._delay import delay_on_commit
 from ._settings import get_client
 from ._testing import testing
 

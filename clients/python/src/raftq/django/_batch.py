@@ -7,11 +7,11 @@ from typing import Any, NamedTuple
 
 from .. import _endpoints as endpoints
 from .._batching.queue import BYTES_MAX, JOB_ERRORS, JOBS_MAX, is_mergeable
+from .._limits import check_spec
 from .._wire.request import to_json
 from ..client import Client
 from ..errors import ApiError, NoLeader, OutcomeUnknown, Timeout, Unreachable
 from ..spec import collect_specs
-from ._limits import check_spec
 
 #: After one of these errors, each further request would block the commit for another timeout.
 DEADLINE_ERRORS = (Unreachable, NoLeader, Timeout, OutcomeUnknown)

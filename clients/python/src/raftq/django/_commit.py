@@ -6,20 +6,14 @@ import logging
 from collections.abc import Callable
 from contextvars import ContextVar
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from django.db import connections
 
 from .._base_client import flush_deferred_jobs
 from ..client import Client
-from ..functions import Function, patches
 from ._batch import BatchSubmitter, CommittedJob
 from ._testing import is_testing
-
-if TYPE_CHECKING:
-    from typing_extensions import ParamSpec
-
-    P = ParamSpec("P")
 
 log = logging.getLogger("raftq")
 
@@ -51,15 +45,6 @@ class _Commit:
                 submitter.submit(self.jobs.pop(client))
         finally:
             flush_deferred_jobs.reset(before)
-
-
-def delay_on_commit(function: Function[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
-    """Submits a call after the current transaction commits, or immediately outside a transaction.
-
-    The arguments are encoded and the hooks run now, so an invalid call still rolls back the transaction.
-    """
-    job = CommittedJob.of(function.client, function._delay_spec(args, kwargs, is_read=True))  # noqa: SLF001
-    after_commit(partial(function.delay, *args, **kwargs) if patches.is_patched(function) else partial(submit, job))
 
 
 def submit(job: CommittedJob) -> None:

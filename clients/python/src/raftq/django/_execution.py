@@ -14,14 +14,16 @@ from typing import Any
 
 from django.utils import timezone
 
+from .._limits import check_result, is_valid_queue
 from ..client import Client
 from ..errors import Error
+from ..functions import failure_job
+from ..functions.application import TRIGGERS
 from ..functions.routing import is_function_kind
 from ..worker.failures import Failure
 from ..worker.signals import Stopped
 from ..worker.task import Fail, Task, as_fail
 from ._discovery import as_declared, defined_tasks
-from ._limits import check_result, is_valid_queue
 from ._results import task_error, to_datetime, update, update_from_job
 from ._task import call_signature
 from ._tasks_api import TaskContext, TaskResultStatus, normalize_json, signals, task_backends
@@ -50,6 +52,10 @@ def _function_options(client: Client, backend: Any, task: Any) -> dict[str, Any]
     declared = backend._options_of(task)  # noqa: SLF001  The method is private to this package.
     # Only `enqueue` can turn a unique key into the ID of a result.
     options = {name: value for name, value in declared.items() if name not in ("unique", "on_conflict")}
+    # Only a schedule submits this function, and it passes no arguments.
+    handler = options.pop("on_failure_job", None)
+    if not TRIGGERS.isdisjoint(options):
+        options.update(failure_job.field(handler, (), {}))
     # A function accepts `None` only to remove one of the client's defaults, which don't include `JOB`.
     defaults = client.functions.application.defaults
     options = {name: value for name, value in options.items() if value is not None or name in defaults}

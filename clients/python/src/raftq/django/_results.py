@@ -73,6 +73,13 @@ def update_from_job(result: Any, job: Job) -> None:
     )
 
 
+def update_from_row(result: Any, rejection: str | None) -> None:
+    """Copies the state of a call that is still in the outbox."""
+    if rejection is not None:
+        error = TaskError(exception_class_path=GENERIC_ERROR, traceback=rejection)
+        update(result, status=TaskResultStatus.FAILED, finished_at=result.enqueued_at, errors=[error])
+
+
 def to_datetime(ms: int | None) -> datetime | None:
     """Converts a timestamp to the form that `django.utils.timezone.now` has."""
     if ms is None:

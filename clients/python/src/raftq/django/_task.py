@@ -9,8 +9,10 @@ from functools import partial
 from typing import Any
 
 from .._introspection import signature
+from ..functions import failure_job
 from ..functions import options as function_options
 from ..functions.schedules import FIELDS as SCHEDULE_OPTIONS
+from ..spec import Spec
 from ._settings import TASK_OPTIONS, reject_unknown
 from ._tasks_api import Task
 
@@ -21,6 +23,15 @@ class RaftqTask(Task):
 
     # The task of a fetched result lacks the options of the call, but must equal the task that was enqueued.
     job_options: Mapping[str, Any] = dataclasses.field(default_factory=dict, compare=False)
+
+    def spec(self, *args: Any, **kwargs: Any) -> Spec:
+        """Returns the job of a call, for the option `on_failure_job`."""
+        spec: Spec = self.get_backend().spec_without_result(self, args, kwargs)
+        return spec
+
+    @property
+    def _signature(self) -> inspect.Signature:
+        return call_signature(self)
 
 
 def new_task(**fields: Any) -> RaftqTask:
@@ -72,6 +83,8 @@ def _copy_with(options: Mapping[str, Any], task: Any) -> Any:
             inspect.signature(task.func).bind(*([None] if task.takes_context else []))
         except TypeError as error:
             raise TypeError(f"cannot run {task.module_path} periodically: {error}") from None
+
+    failure_job.check(options.get("on_failure_job"), task.module_path, call_signature(task))
 
     fields = {field.name: getattr(task, field.name) for field in dataclasses.fields(Task)}
     return RaftqTask(**fields, job_options=function_options.merge(getattr(task, "job_options", {}), options))

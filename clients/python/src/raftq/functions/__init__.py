@@ -13,11 +13,9 @@ from __future__ import annotations
 
 import functools
 import inspect
-import os
 from collections.abc import Callable, Coroutine, Iterable, Mapping
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from contextvars import ContextVar, copy_context
+from contextvars import ContextVar
 from types import AsyncGeneratorType, GeneratorType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast, overload
 
@@ -32,14 +30,16 @@ from ..worker.lifespan import Lifespan
 from ..worker.middleware import A, Pipeline
 from ..worker.task import NEVER_RUNS, Fail, Task, is_generator_function, unstorable_result
 from ..worker.workflow.child_job import ChildJob
+from . import failure_job, other_workers, patches, plain_kind
 from . import options as function_options
-from . import other_workers, patches, plain_kind
 from .application import Application
 from .naming import job_name, qualified_name, unimportable_reason
+from .pending import OutboxEntry, insert_async
 from .pending import Pending as Pending
 from .redefinition import Definition
 from .routing import GENERIC_KIND, WorkerDirectory, is_function_kind, kind_of
 from .schedules import FIELDS, is_undeclared_run, postpone, schedule
+from .submit_threads import in_submit_thread
 from .values import RESULT, FunctionValues, OutdatedCode, StepValues
 
 if TYPE_CHECKING:
@@ -57,8 +57,6 @@ T = TypeVar("T")
 
 # A claim can list 1,000 kinds, including the generic kind.
 FUNCTIONS_MAX = 999
-# Each concurrent `adelay` occupies a thread, so the event loop's small default pool would limit the size of a batch.
-SUBMIT_THREADS_MAX = 256
 
 _running: ContextVar[Task] = ContextVar("running")
 
@@ -104,6 +102,8 @@ class Function(Generic[P, T]):
             plain_kind.validate(self.options, self._signature)
         if self.options.keys() & set(FIELDS):
             self._check((), {})  # A schedule passes no arguments.
+        if "on_failure_job" in self.options:
+            failure_job.check(self.options["on_failure_job"], name, self._signature)
         self._origin = origin
         #: The number of positional arguments and the keywords of the last call that fit. Binding every call would be slow.
         self._accepted_shape: tuple[int, tuple[str, ...]] = (0, ())
@@ -132,7 +132,15 @@ class Function(Generic[P, T]):
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         """Calls `delay` without blocking the event loop."""
-        return await _in_submit_thread(functools.partial(self.delay, *args, **kwargs))
+        return await in_submit_thread(functools.partial(self.delay, *args, **kwargs))
+
+    def delay_in(self, connection: Any, /, *args: P.args, **kwargs: P.kwargs) -> OutboxEntry[T]:
+        """Submits a call if the transaction of a psycopg connection or cursor commits; see docs/guides/outbox.md."""
+        return self.client.submit_in(connection, **cast("Any", self.spec(*args, **kwargs)))
+
+    async def adelay_in(self, connection: Any, /, *args: P.args, **kwargs: P.kwargs) -> OutboxEntry[T]:
+        """Like `delay_in`, for an asynchronous connection or cursor."""
+        return await insert_async(self.client, connection, self.spec(*args, **kwargs))
 
     def map(self, items: Iterable[Any], /, *, group: str | None = None) -> Group[T]:
         """Submits one call per item, with the item as the only argument, and returns the group of these jobs."""
@@ -143,7 +151,7 @@ class Function(Generic[P, T]):
 
     async def amap(self, items: Iterable[Any], /, *, group: str | None = None) -> Group[T]:
         """Calls `map` without blocking the event loop. Pass the group's name to `aio.Client.group` to await the group."""
-        return await _in_submit_thread(functools.partial(self.map, items, group=group))
+        return await in_submit_thread(functools.partial(self.map, items, group=group))
 
     def spec(self, *args: P.args, **kwargs: P.kwargs) -> Spec:
         """Returns the job spec for a call, for example `client.submit_all(send_mail.spec(name, "hello") for name in names)`."""
@@ -152,14 +160,17 @@ class Function(Generic[P, T]):
     def _call_spec(self, args: tuple[Any, ...], kwargs: dict[str, Any], *, is_read: bool) -> Spec:
         """`is_read` means that application code sees the spec, so that no argument can be encoded yet."""
         if "kind" in self.options:
-            return cast("Spec", self._plain_spec(args, kwargs))
+            return cast("Spec", self._plain_spec(args, kwargs) | self._failure_field(args, kwargs))
         self._check_name()
         self._check(args, kwargs)
         has_key = self.options.get("unique_call") or self.options.get("on_conflict")
         spec = self._spec(kind_of(self.name), args, kwargs, allows_fragments=not (is_read or has_key))
         if has_key:
             function_options.add_derived_key(spec, self._signature, spec["args"])
-        return cast("Spec", spec)
+        return cast("Spec", spec | self._failure_field(args, kwargs))
+
+    def _failure_field(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> dict[str, Any]:
+        return failure_job.field(self.options.get("on_failure_job"), args, kwargs)
 
     def with_args(self, *args: P.args, **kwargs: P.kwargs) -> ChildCall[T]:
         """Describes a child job for a workflow, for example `task.all("resize", map(resize.with_args, paths))`."""
@@ -188,9 +199,8 @@ class Function(Generic[P, T]):
         when = {name: self.options[name] for name in FIELDS if name in self.options}
         if not when:
             return None
-        return schedule(
-            self.name, when, self._job_options() if "kind" in self.options else self._spec(kind_of(self.name), (), {})
-        )
+        spec = self._job_options() if "kind" in self.options else self._spec(kind_of(self.name), (), {})
+        return schedule(self.name, when, spec | self._failure_field((), {}))
 
     def _spec(
         self, kind: str, args: tuple[Any, ...], kwargs: dict[str, Any], *, allows_fragments: bool = False
@@ -279,6 +289,9 @@ class Function(Generic[P, T]):
                 self._signature.bind(*args, **kwargs)
             except TypeError as error:
                 raise TypeError(f"{self.name}: {error}") from None
+
+    def __deepcopy__(self, _: object) -> Function[P, T]:
+        return self
 
     def __reduce__(self) -> str | tuple[Any, ...]:
         if self._origin is not None:
@@ -554,15 +567,3 @@ def _stored_result(function: Function[..., Any], task: Task) -> Any:
         return None if task.result is None else values.encode_result(task.result, allows_fragments=True)
     except Exception as error:
         raise unstorable_result(error) from error
-
-
-async def _in_submit_thread(call: Callable[[], T]) -> T:
-    import asyncio  # noqa: PLC0415  A top-level import would slow the startup of every worker process.
-
-    return await asyncio.get_running_loop().run_in_executor(_submit_threads(os.getpid()), copy_context().run, call)
-
-
-@functools.cache
-def _submit_threads(_process: int) -> ThreadPoolExecutor:
-    """Returns one pool per process, because a forked process inherits no threads."""
-    return ThreadPoolExecutor(SUBMIT_THREADS_MAX, "raftq adelay")

@@ -71,6 +71,8 @@ def _check_options(function: Function[..., Any], job: Mapping[str, Any], first: 
         for name, value in function.options.items()
         if name not in INDEPENDENT and not _is_honored(name, value, job)
     ]
+    if function.options.get("on_failure_job") is not None:
+        conflicts.append("on_failure_job")
     if function.options.get("unique_call") and "unique" not in job:
         conflicts.append("unique_call=True")
     if conflicts:

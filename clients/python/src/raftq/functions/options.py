@@ -20,8 +20,8 @@ from ..worker.task import Fail, Task
 from .naming import job_name
 from .routing import is_function_kind
 
-#: These options are not sent as job fields.
-CLIENT_OPTIONS = ("retry_on", "unique_call", "remove")
+#: These options are not sent as they are.
+CLIENT_OPTIONS = ("retry_on", "unique_call", "remove", "on_failure_job")
 #: The fields of a decorator that a continuation does not get from its predecessor.
 NOT_INHERITED = ("kind", "groups", "delay_ms", "run_at_ms", "expire_ms")
 START_FIELDS = ("delay_ms", "run_at_ms")

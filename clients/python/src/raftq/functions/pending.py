@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from typing import TYPE_CHECKING, Generic, TypeVar
+import time
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from .. import _endpoints as endpoints
-from ..errors import NotFound
+from .. import _outbox
+from .._blocking_job import Job
+from .._slot_loan import blocking_wait
+from ..errors import Error, NotFound
 from ..job import SETTLED, continuation_of
+from .submit_threads import in_submit_thread
 
 if TYPE_CHECKING:
     from .._stream import StreamEvent
-    from ..client import Job
+    from ..client import Client
 
 T = TypeVar("T")
 
@@ -70,3 +75,61 @@ class Pending(Generic[T]):
 
     def __repr__(self) -> str:
         return f"<result of {self.job!r}>"
+
+
+class OutboxEntry(Generic[T]):
+    """A handle to a row of the outbox, which becomes a job after its transaction has committed."""
+
+    def __init__(self, client: Client, row_id: str) -> None:
+        self._client = client
+        #: The row's UUID, from which `Client.outbox_entry` restores this handle.
+        self.id = row_id
+
+    def job(self, timeout: float | None = None) -> Job:
+        """Waits for the row's job to exist. Raises the cluster's rejection, or `TimeoutError` after `timeout` seconds."""
+        waiter = _outbox.RowWaiter(self.id, timeout)
+        job_id = None
+        with blocking_wait(None):
+            while job_id is None:
+                try:
+                    job_id = self._client.call(waiter.call(), waiter.left)
+                except Error as error:
+                    time.sleep(waiter.delay_after(error, has_reached_node=self._client._nodes.reached))  # noqa: SLF001
+        return Job(self._client, job_id)
+
+    async def ajob(self, timeout: float | None = None) -> Job:
+        """Like `job`, without blocking the event loop."""
+        if self._client.inline_mode is not None:
+            return self.job(timeout)
+        entry = self._client.functions._aio_client().outbox_entry(self.id)  # noqa: SLF001
+        return Job(self._client, (await entry.job(timeout)).id)
+
+    def get(self, timeout: float | None = None) -> T:
+        """Waits for the job and then for its result. Raises the errors of `job` and of `Pending.get`."""
+        waiter = _outbox.RowWaiter(self.id, timeout)
+        return Pending[T](self.job(timeout)).get(waiter.remaining)
+
+    async def aget(self, timeout: float | None = None) -> T:
+        """Like `get`, without blocking the event loop."""
+        waiter = _outbox.RowWaiter(self.id, timeout)
+        return await Pending[T](await self.ajob(timeout)).aget(waiter.remaining)
+
+    def __repr__(self) -> str:
+        return f"<outbox entry {self.id}>"
+
+
+def insert(client: Client, connection: Any, spec: Mapping[str, Any]) -> OutboxEntry[Any]:
+    row = _outbox.Row.of(client._hooks.finish(spec, None))  # noqa: SLF001
+    if client.inline_mode is None:
+        _outbox.insert(connection, row)
+    else:
+        client.inline_mode.relay(row)
+    return OutboxEntry(client, row.id)
+
+
+async def insert_async(client: Client, connection: Any, spec: Mapping[str, Any]) -> OutboxEntry[Any]:
+    if client.inline_mode is not None:
+        return await in_submit_thread(lambda: insert(client, connection, spec))
+    row = _outbox.Row.of(client._hooks.finish(spec, None))  # noqa: SLF001
+    await _outbox.insert_async(connection, row)
+    return OutboxEntry(client, row.id)

@@ -14,6 +14,8 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any, NoReturn, TypeVar, cast
 
+from .._outbox import Row
+from .._results import JobResult
 from .._wire.request import Fields, Request, to_json
 from ..client import Client, Job
 from ..errors import Invalid, NotFound
@@ -25,10 +27,10 @@ from ..worker.task import Task, invoke_handler
 T = TypeVar("T")
 Handler = Callable[[Task], object]
 
-#: The fields that cannot affect a job's outcome. Those of the last two lines are rejected when they would take effect.
+#: The fields that need no decision of a node. Those of the last two lines are rejected when they would take effect.
 INERT_FIELDS = frozenset(
     {
-        *("kind", "args", "body", "queue", "name", "priority", "groups", "tenant", "meta", "index", "params"),
+        *("kind", "args", "body", "queue", "name", "priority", "groups", "tenant", "meta", "index", "params", "on_failure_job"),
         *("comment", "reason", "lease_ms", "lost_limit", "rerun_on_loss", "on_failure", "limits", "retries", "backoff"),
         *("no_retry_after_ms", "timeout_s", "grace_s"),
         *("unique", "unique_until", "on_conflict"),
@@ -39,6 +41,7 @@ DEFAULTS: Fields = {"queue": "default", "priority": 0, "retries": 0, **dict.from
 SPEC_BYTES_MAX = 1 << 20
 RESULT_BYTES_MAX = 2 << 20
 JOB_PATH = re.compile(r"/v1/jobs/(\d+)(/wait)?(\?.*)?")
+ROW_PATH = re.compile(r"/v1/outbox/([^?]+)")
 
 
 class InlineMode:
@@ -52,6 +55,10 @@ class InlineMode:
         #: The fields of the latest job that has used each key.
         self._keys: dict[str, Fields] = {}
         self._rejections: list[NotImplementedError] = []
+        #: The job of each outbox row.
+        self._rows: dict[str, int] = {}
+        #: The failed job of each job that handles a failure.
+        self._failed_jobs: dict[int, Fields] = {}
         #: The jobs, in submission order.
         self.jobs: list[Job] = []
         #: Whether a submission raises the error of the job that it has run.
@@ -65,25 +72,24 @@ class InlineMode:
             response = {}  # A submission without jobs has nothing to record.
         elif call.method == "GET" and (match := JOB_PATH.fullmatch(call.path)):
             response = self._fetch(int(match[1]), waits=bool(match[2]))
+        elif match := ROW_PATH.match(call.path):
+            response = {"job": self._rows.get(match[1]) or self.reject(f"wait for the unknown outbox row {match[1]}")}
         else:
             self.reject(f"send {call.method} {call.path.partition('?')[0]}")
         return cast("T", call.read(response))
+
+    def relay(self, row: Row) -> None:
+        """Submits an outbox row at once, as if its transaction had committed."""
+        self._rows[row.id] = self._submit(json.loads(row.spec), None)["results"][0]["id"]
 
     def reject(self, action: str, cause: BaseException | None = None) -> NoReturn:
         self._rejections.append(NotImplementedError(f"cannot {action} in inline mode: test with raftq.testing.Node instead"))
         raise self._rejections[-1] from cause
 
-    def _submit(self, body: Fields, idempotency_key: str | None) -> Fields:
+    def _submit(self, body: Fields, idempotency_key: str | None, failed_job: Fields | None = None) -> Fields:
         specs = body.get("jobs", [body])
         for spec in specs:
-            if unknown := unknown_field(spec, Spec):
-                if not body.get("atomic", True):
-                    self.reject(f"submit part of a batch with the unknown field {unknown[0]}")
-                raise Invalid(": ".join(unknown), {"field": unknown[0]})
-            if len(to_json(spec)) > SPEC_BYTES_MAX:
-                self.reject("submit a job of more than 1 MiB")
-            if self._handler(spec) and (option := _active_option(spec)):
-                self.reject("run a chain" if option == "ops" else f"run a job with the option {option}")
+            self._check(spec, is_atomic=body.get("atomic", True))
 
         with self._lock:
             jobs = [Job(self._client, len(self.jobs) + offset, fields=_recorded(spec)) for offset, spec in enumerate(specs, 1)]
@@ -96,9 +102,21 @@ class InlineMode:
 
         for job, spec in zip(jobs, specs):
             job.fields["id"] = job.id
+            if failed_job is not None:
+                self._failed_jobs[job.id] = failed_job
             if handle := self._handler(spec):
                 self._execute(job.fields, handle)
         return {"results": [{"ok": True, "id": job.id, "existed": False} for job in jobs]}
+
+    def _check(self, spec: Fields, *, is_atomic: bool) -> None:
+        if unknown := unknown_field(spec, Spec):
+            if not is_atomic:
+                self.reject(f"submit part of a batch with the unknown field {unknown[0]}")
+            raise Invalid(": ".join(unknown), {"field": unknown[0]})
+        if len(to_json(spec)) > SPEC_BYTES_MAX:
+            self.reject("submit a job of more than 1 MiB")
+        if self._handler(spec) and (option := _active_option(spec)):
+            self.reject("run a chain" if option == "ops" else f"run a job with the option {option}")
 
     def _take_key(self, key: str, job: Fields, *, is_reusable: bool) -> None:
         """A finished job no longer holds its unique key."""
@@ -130,13 +148,16 @@ class InlineMode:
             task, errors = self._attempt(fields, handle)
 
         _record_outcome(fields, task.outcome)
+        if fields["status"] != "success" and (handler := fields.get("on_failure_job")):
+            failed = {**fields, **_failed_attempt(task.outcome), "state": "failed"}
+            self._submit({**handler, **({"tenant": fields["tenant"]} if "tenant" in fields else {})}, None, failed)
         if errors and self.propagates_errors:
             raise errors[0]
 
     def _attempt(self, fields: Fields, handle: Handler) -> tuple[_InlineTask, list[BaseException]]:
         fields["ops"][0]["attempts"] += 1
         fields["status"] = "running"
-        task = _InlineTask(fields, self._client, self.reject)
+        task = _InlineTask(fields, self._client, self.reject, self._failed_jobs.get(fields["id"]))
         earlier_rejections = len(self._rejections)
         errors: list[BaseException] = []
 
@@ -161,7 +182,7 @@ class InlineMode:
 class _InlineTask(Task):
     """A task that is its own lease holder."""
 
-    def __init__(self, fields: Fields, client: Client, reject: Callable[[str], NoReturn]) -> None:
+    def __init__(self, fields: Fields, client: Client, reject: Callable[[str], NoReturn], failed_job: Fields | None) -> None:
         failures = fields["ops"][0]["attempts"] - 1
         job = {**fields, "failures": failures, "results": [], "scheduled_at": int(time.time() * 1000)}
         limit_s = fields.get("timeout_s")
@@ -171,6 +192,7 @@ class _InlineTask(Task):
         )
         self._fields = fields
         self._reject = reject
+        self._failed_job = failed_job
         self.outcome: Fields = {}
 
     @property
@@ -180,6 +202,9 @@ class _InlineTask(Task):
     @property
     def tenant(self) -> str | None:
         return super().tenant or self._reject("read the tenant of a job that was submitted without one")
+
+    def inputs(self) -> list[JobResult]:
+        return super().inputs() if self._failed_job is None else [JobResult(self._failed_job)]
 
     def emit(self, value: Any) -> NoReturn:
         self._reject("emit a value")
@@ -198,7 +223,9 @@ class _InlineTask(Task):
 
 
 def _active_option(spec: Fields) -> str | None:
-    return next((name for name, value in spec.items() if name not in INERT_FIELDS and value not in (None, [], {})), None)
+    # A debounced job's delay only leaves time for duplicates.
+    inert = INERT_FIELDS | {"delay_ms"} if spec.get("on_conflict") == "replace" else INERT_FIELDS
+    return next((name for name, value in spec.items() if name not in inert and value not in (None, [], {})), None)
 
 
 def _recorded(spec: Fields) -> Fields:

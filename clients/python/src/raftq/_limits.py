@@ -9,8 +9,8 @@ import re
 from collections.abc import Mapping
 from typing import Any
 
-from .._wire.request import to_json
-from ..errors import Invalid, TooLarge
+from ._wire.request import to_json
+from .errors import Invalid, TooLarge
 
 JOB_BYTES_MAX = 1 << 20
 JOB_TOTAL_BYTES_MAX = 2 << 20
