@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import uuid
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
@@ -105,6 +106,11 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
         # A finished job makes the long poll return immediately.
         path = (submitted(contract, {"queue": "edges", "body": ""}),)
         contract.invoke("cancelJob", *path, body={})
+    if name == "showOutboxRow":
+        # So does a row that has arrived.
+        path = (str(uuid.uuid4()),)
+        version = contract.invoke("relayRows", "edges", body={})["version"]
+        contract.invoke("relayRows", "edges", body={"version": version, "rows": [{"id": path[0], "age_ms": 0, "spec": "7"}]})
 
     for parameter in parameters:
         is_range = parameter["in"] != "path" and (name, parameter["name"]) not in OTHERS
@@ -113,8 +119,9 @@ def faults_of_parameters(contract: Contract, name: str) -> Iterator[str]:
             headers, query = (argument, {}) if parameter["in"] == "header" else ({}, argument)
             outdated = {"since": "1"} if name == "watchStops" else {}  # Makes the long poll return immediately.
             group = {"group": "edges"} if parameter["name"] == "members" else {}
+            capacity = {"slots": "1"} if name == "showDemand" and parameter["name"] in ("cores", "ram_mb", "disk_mb") else {}
 
-            response = contract.send(name, path, headers=headers, query={**outdated, **group, **query})
+            response = contract.send(name, path, headers=headers, query={**outdated, **group, **capacity, **query})
             if (response.status == 400) == fits:
                 yield f"{name}: {argument} is answered {response.status} {response.body!r}"
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import time
+import uuid
 from collections.abc import Iterator
 from contextlib import closing
 from typing import Any
@@ -28,6 +29,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
 
         cluster_routes.check_initialization(contract)
         check_submissions(contract)
+        check_outbox(contract)
         check_leases(contract)
         check_job_changes(contract)
         check_workflows(contract)
@@ -88,6 +90,7 @@ def check_submissions(contract: Contract) -> None:
         "lease_ms": 60_000,
         "on_failure": "error",
         "on_failure_run": "true",
+        "on_failure_job": {"queue": QUEUE, "kind": "alert"},
         "rerun_on_loss": False,
         "retries": 2,
         "lost_limit": 2,
@@ -118,6 +121,20 @@ def check_submissions(contract: Contract) -> None:
     invoke("submitJobs", body={"jobs": [*batch, {"depends": [[10**9]], "body": ""}], "atomic": True})
     invoke("submitJobs", body={"colour": 1}, expect=400)
     invoke("submitJobs", body={"kind": "x", "depends": [[10**9]]}, expect=400)
+
+
+def check_outbox(contract: Contract) -> None:
+    invoke = contract.invoke
+    specs = [{"queue": "relayed", "body": ""}, {"colour": 1}]
+    rows = [{"id": str(uuid.uuid4()), "age_ms": 1, "spec": json.dumps(spec)} for spec in specs]
+    version = invoke("relayRows", "shop", body={})["version"]
+    invoke("relayRows", "shop", body={"version": version, "rows": rows, "rejected": 0, "has_more": False})
+    invoke("relayRows", "shop", body={"colour": 1}, expect=400)
+
+    assert [list(invoke("showOutboxRow", row["id"], wait_ms=1)) for row in rows] == [["job"], ["error"]]
+    invoke("showOutboxRow", "no-uuid", expect=400)
+    invoke("removeOutbox", "shop")
+    invoke("removeOutbox", "shop", expect=404)
 
 
 def claim(contract: Contract, queue: str, **more: Any) -> tuple[int, int]:
@@ -327,6 +344,8 @@ def check_schedules(contract: Contract) -> None:
     invoke("editSchedule", "daily", body={"missed": "once", "spec": {"retries": 1}})
     invoke("editSchedule", "missing", body={"every_ms": 60_000}, expect=404)
 
+    invoke("listScheduleNames")
+    invoke("listScheduleNames", colour=1, expect=400)
     invoke("pauseSchedule", "daily")
     invoke("showSchedule", "daily", whole="true")
     invoke("resumeSchedule", "daily")
