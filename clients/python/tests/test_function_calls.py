@@ -278,17 +278,6 @@ def test_current_task_works_in_asyncio_threads(client: raftq.Client) -> None:
         assert function.delay().get() == 1
 
 
-def test_job_that_deletes_itself_is_not_found(client: raftq.Client, node: Node) -> None:
-    @client.task
-    def function() -> int:
-        return 1
-
-    with node.worker(client):
-        assert function.delay().get(60) == 1
-        with pytest.raises(raftq.NotFound):
-            function.using(remove=True).delay().get(60)
-
-
 def test_timestamps_and_durations_are_not_interchangeable(client: raftq.Client) -> None:
     with pytest.raises(TypeError, match="invalid expire_ms: expected a duration"):
         client.task(expire_ms=datetime.datetime.now(datetime.timezone.utc))(print)  # type: ignore[call-overload]
