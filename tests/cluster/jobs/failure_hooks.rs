@@ -92,9 +92,9 @@ fn failure_job_follows_each_final_failure() {
         let handler = json!({"kind": "mark_failed", "queue": "handlers"});
         session.submit(&merged(json!({"kind": "import", "tenant": "acme", "on_failure_job": handler}), more))
     };
-    let run = |id: u64, outcome: &str| {
+    let run = |id: u64, report: Value| {
         let claimed = session.post("/v1/claim", &json!({"worker": {"id": "w"}, "ids": [id], "start": true})).ok();
-        let item = Grant::read(&claimed["jobs"][0]).item("finish", json!({"outcome": outcome}));
+        let item = Grant::read(&claimed["jobs"][0]).item("finish", report);
         session.post("/v1/leases", &json!({"items": [item]})).ok();
     };
     let next_failure = || {
@@ -106,10 +106,10 @@ fn failure_job_follows_each_final_failure() {
         session.get(&format!("/v1/jobs/{}/dependencies", handler["id"])).ok()["results"][0].clone()
     };
 
-    run(submit(json!({})), "success");
+    run(submit(json!({})), json!({"outcome": "success"}));
     let failing = submit(json!({}));
     for _ in 0..2 {
-        run(failing, "failure");
+        run(failing, json!({"outcome": "failure", "fail_reason": "odd"}));
         assert_eq!(next_failure()["id"], failing);
         session.verb(failing, "retry", json!({}));
     }

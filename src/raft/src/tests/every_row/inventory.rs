@@ -25,6 +25,10 @@ pub fn fields(node: &Node) -> BTreeMap<String, bool> {
 fn by_type(row: Row) -> Vec<Row> {
     match row {
         Row::Spec(spec) => vec![Row::Born(spec, SubmittedAt::default())],
+        Row::Born(mut spec, submitted_at) => {
+            let failure_job = Arc::make_mut(&mut spec).failure_job.take();
+            failure_job.into_iter().chain([spec]).map(|spec| Row::Born(spec, submitted_at)).collect()
+        }
         Row::DeferredChildren(jobs) => jobs.into_iter().map(|spec| Row::Born(spec, SubmittedAt::default())).collect(),
         Row::ScheduleSpans(schedule, _) => vec![Row::Schedule(schedule)],
         Row::Done(job, attempt) => vec![Row::Job(job), Row::Attempt(attempt)],
