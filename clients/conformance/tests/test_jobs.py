@@ -5,6 +5,7 @@ import subprocess
 import sys
 from typing import Any
 
+import pytest
 from local_cluster import clean_environment
 
 from runner.clients import PYTHON_SCRIPT, Client, find_clients
@@ -144,17 +145,30 @@ def test_wait_for_unfinished_job_times_out(scenario: Scenario) -> None:
     assert scenario.driver().error("wait", job=scenario.enqueue(), timeout_ms=scenario.short_ms // 4)["code"] == "wait_timeout"
 
 
+def succeed_and_remove(scenario: Scenario, job: int, result: object) -> None:
+    success = {"do": "finish", "outcome": "success", "result": result, "remove": True}
+    scenario.cluster.request("POST", "/v1/leases", {"items": [{"job": job, "lease": scenario.claim(job), **success}]})
+    assert scenario.jobs() == []
+
+
 def test_wait_for_job_that_its_success_removes_returns_result(scenario: Scenario) -> None:
     job = scenario.enqueue()
-    driver = scenario.driver()
-    waiting = driver.send("wait", job=job, timeout_ms=WAIT_MS)
+    waiting = scenario.driver().send("wait", job=job, timeout_ms=WAIT_MS)
     until("the wait to begin", lambda: scenario.proxy.requests(lambda request: request.awaited_jobs))
 
-    success = {"do": "finish", "outcome": "success", "result": 7, "remove": True}
-    scenario.cluster.request("POST", "/v1/leases", {"items": [{"job": job, "lease": scenario.claim(job), **success}]})
+    succeed_and_remove(scenario, job, 7)
 
     assert waiting.ok() == {"result": 7}
-    assert scenario.jobs() == []
+
+
+@pytest.mark.only("go", "rust", "typescript")  # Python gets a handle from an ID by reading the job.
+def test_wait_for_job_that_its_success_has_removed_returns_result(scenario: Scenario) -> None:
+    job = scenario.enqueue()
+    driver = scenario.driver()
+    driver.ok("submit", job=scenario.spec(queue=f"{scenario.queue}-other"))  # The driver has started.
+
+    succeed_and_remove(scenario, job, 7)
+
     assert driver.ok("wait", job=job, timeout_ms=WAIT_MS) == {"result": 7}
 
 
