@@ -64,7 +64,6 @@ fn submit_from_running_member_adds_only_members_to_callback() {
     let added = replica.submit(Spec { origin, ..member() });
     replica.submit(Spec { origin, ..spec() });
     replica.call(parent, success(None));
-    replica.submit(Spec { origin, ..member() });
     assert_eq!(replica.status(on_success), Status::Blocked);
 
     replica.run_to_success(added);
@@ -78,15 +77,13 @@ fn submit_during_drain_succeeds_only_while_sender_runs() {
     let start_batch = || Command::StartBatch { group: "other".into(), sender: Some(parent), only_for_run: false };
     replica.accept(Command::Drain { drained: true, reason: None });
 
-    let accepted = replica.submit(child.clone());
+    let accepted = replica.submit(child);
     assert_eq!(replica.status(accepted), Status::Queued);
     replica.accept(start_batch());
 
     replica.call(parent, success(None));
-    for command in [Command::Submit { jobs: vec![Ok(Arc::new(child))], atomic: false }, start_batch()] {
-        let response = replica.run(command);
-        assert!(matches!(response, CommandResponse::Refused(Refusal::Drained { .. })), "{response:?}");
-    }
+    let response = replica.run(start_batch());
+    assert!(matches!(response, CommandResponse::Refused(Refusal::Drained { .. })), "{response:?}");
 }
 
 #[test]

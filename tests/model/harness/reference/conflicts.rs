@@ -80,7 +80,7 @@ pub fn without_conflict_options(spec: &Spec) -> Spec {
 impl Model {
     /// Returns the started job whose key a new job with this spec takes.
     pub(super) fn superseded_by(&self, new: &Spec) -> Option<JobId> {
-        let holder = self.holder_of(new.unique.as_ref()).filter(|_| new.on_conflict == Some(OnConflict::Replace));
+        let holder = self.holder_for(new, OnConflict::Replace).filter(|_| new.on_conflict == Some(OnConflict::Replace));
         holder.filter(|id| !new.awaited().any(|on| *on == JobRef::Id(*id)))
     }
 

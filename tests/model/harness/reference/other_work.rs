@@ -46,6 +46,19 @@ impl Model {
         self.holder_of(Some(key)).map(|id| &self.jobs[&id]).or(success).or_else(|| jobs().next())
     }
 
+    /// The newest live job with the spec's key. A user's kinds have separate keys, unless the work must not repeat.
+    pub(super) fn holder_for(&self, new: &Spec, default: OnConflict) -> Option<JobId> {
+        let is_once = new.on_conflict.unwrap_or(default) == OnConflict::SkipSucceeded || !new.policy.rerun_on_loss;
+        let is_separate = |old: &Spec| {
+            !is_once
+                && is_other_kind(old, new)
+                && self.user_of(old) == self.user_of(new)
+                && !self.is_other_tenant(old, new)
+        };
+        let holders = self.live().filter(|job| new.unique.is_some() && job.spec.unique == new.unique);
+        holders.filter(|job| !is_separate(&job.spec)).map(|job| job.id).max()
+    }
+
     /// Rejects a spec that job `id` would stand for, or be replaced by, although it is other work.
     pub(super) fn check_same_work(&self, id: JobId, new: &Spec, policy: OnConflict) -> Result<(), Refusal> {
         let job = &self.jobs[&id];
@@ -63,7 +76,7 @@ impl Model {
             StateCause::KeyOfOtherUser { id }
         } else if is_changed && self.explicit_tenant(old) != self.explicit_tenant(new) {
             StateCause::KeyOfOtherTenant { id }
-        } else if is_changed && is_stuck {
+        } else if is_stuck && (is_changed || new.on_conflict.is_some() && !job.is_retried_by(policy)) {
             StateCause::KeyOfFailedJob { id }
         } else {
             return Ok(());

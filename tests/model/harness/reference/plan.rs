@@ -68,11 +68,12 @@ impl Model {
         replaced: &[JobId],
     ) -> Result<Plan, Refusal> {
         let spec = job.clone()?;
-        let replaces = |spec: &Spec| self.holder_of(spec.unique.as_ref()).is_some_and(|id| replaced.contains(&id));
+        let replaces = |spec: &Spec| self.holder_for(spec, default).is_some_and(|id| replaced.contains(&id));
         let policy = spec.on_conflict.unwrap_or(default);
         let applied: Vec<&Spec> = earlier.iter().flatten().filter_map(applied_spec).collect();
-        let holder = self.holder_of(spec.unique.as_ref()).filter(|_| !replaces(&spec));
-        if let Some(id) = holder.filter(|id| self.jobs[id].blocks(&spec, policy)) {
+        let holder = self.holder_for(&spec, default).filter(|_| !replaces(&spec));
+        let sender = spec.parent.or(self.running_sender(spec.origin));
+        if let Some(id) = holder.filter(|id| sender != Some(*id) && self.jobs[id].blocks(&spec, policy)) {
             self.check_same_work(id, &spec, policy)?;
             if policy == OnConflict::Replace {
                 self.check_edit(id, &self.jobs[&id].replacement(&spec)?)?;

@@ -1,5 +1,5 @@
-//! Submission. A drained queue rejects the entire call, except from a running job. Otherwise, each job is checked for its
-//! fields, its unique key and the limit on live jobs.
+//! Submission. A job that has ended cannot send a call, and a drained queue accepts only the calls of running jobs. Each job is
+//! then checked for its fields, its unique key and the limit on live jobs.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use raftq_types::{
     job::{
         Depends, JobCounts, JobRef, Needs, NotBefore, OnConflict, OpResult, OpSpec, Origin, Spec, StartTime, Status,
     },
-    refusal::Refusal,
+    refusal::{Refusal, StateCause},
 };
 
 use super::{
@@ -38,10 +38,14 @@ impl Model {
         jobs: &[Member],
         submit: impl FnOnce(&mut Self) -> Vec<Verdict>,
     ) -> CommandResponse {
-        let is_from_running_job = match jobs.iter().flatten().next().and_then(|spec| spec.origin) {
-            Some(Origin::RunningJob(sender)) => self.jobs.get(&sender).is_some_and(|job| job.leased_op().is_some()),
-            _ => false,
-        };
+        let origin = jobs.iter().flatten().next().and_then(|spec| spec.origin);
+        let is_from_running_job = self.running_sender(origin).is_some();
+        if let Some(Origin::RunningJob(id)) = origin
+            && id <= self.last_job
+            && !is_from_running_job
+        {
+            return CommandResponse::Refused(StateCause::SenderEnded { id }.into());
+        }
         match self.drained().filter(|_| !is_from_running_job) {
             Some(drained) => CommandResponse::Refused(drained),
             None => match reject_if_invalid(too_many_jobs(jobs.len())) {
@@ -50,6 +54,11 @@ impl Model {
                 Err(refusal) => CommandResponse::Refused(refusal),
             },
         }
+    }
+
+    pub(super) fn running_sender(&self, origin: Option<Origin>) -> Option<JobId> {
+        let Some(Origin::RunningJob(id)) = origin else { return None };
+        self.jobs.get(&id)?.leased_op().map(|_| id)
     }
 
     fn lacks_environment(&self, jobs: &[Member]) -> bool {
