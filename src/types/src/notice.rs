@@ -48,7 +48,7 @@ pub enum FailureNotice {
         at: WallMs,
         job: JobId,
     },
-    /// This job has failed, and has a failure job. Requires feature level 17.
+    /// This job has failed, and its failure job has yet to be submitted. Requires feature level 17.
     FailureJob(JobId),
 }
 

@@ -6,6 +6,7 @@ mod claims;
 mod conflicts;
 mod devices;
 mod eviction;
+mod failure_jobs;
 mod fairness;
 mod function_routing;
 mod group_counts;

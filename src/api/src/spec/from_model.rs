@@ -122,6 +122,7 @@ impl Patch {
         let mut new = new.into_queue()?;
         python_call::check_edit(old, &new)?;
         parameters::check_edit(old, &new, params)?;
+        self.check_failure_job(old, &new)?;
         if let (Some((first, before)), Some(key)) = (before, key) {
             update_command_key(old, &mut new, (first, before, key), inherited);
         }
@@ -143,6 +144,17 @@ impl Patch {
         // An unchanged time is copied, because a newer version may read the stored form differently.
         let sets_start_time = WHEN.into_iter().any(|field| self.changes.contains_key(field));
         Ok(job::Spec { when: if sets_start_time { new.when } else { old.when }, ..new })
+    }
+
+    /// A failure job has its own copy of the arguments, which an edit of the job's arguments would leave outdated.
+    fn check_failure_job(&self, old: &job::Spec, new: &job::Spec) -> Result<(), Refusal> {
+        let has_same_arguments = old.ops.iter().map(|op| &op.payload).eq(new.ops.iter().map(|op| &op.payload));
+        if old.failure_job.is_none() || has_same_arguments || self.changes.contains_key("on_failure_job") {
+            return Ok(());
+        }
+        let problem =
+            "the failure job would keep the old arguments; set this field too, or set it to null to remove it";
+        Err(Refusal::invalid("on_failure_job", problem))
     }
 }
 

@@ -217,11 +217,15 @@ fn dispatch(context: &mut ApplyContext, command: &Command) -> CommandResponse {
         },
     };
 
+    finish_request(context);
+    response
+}
+
+fn finish_request(context: &mut ApplyContext) {
     commands::settle::settle(context);
 
     // The derived indexes catch up once per request instead of once per job.
     let state = &mut *context.state;
     state.finish_request();
     state.ended_index.refresh(&state.changes, context.rows);
-    response
 }

@@ -14,7 +14,7 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::notices,
+    commands::failure_job,
     commands::submit::{cardinality, environment},
     context::{ApplyContext, attempt, authorized_job::AuthorizedJob, stream_files, unschedulable, view::RequestView},
     migrate::rows::user_tokens,
@@ -114,7 +114,7 @@ pub fn check_spec(view: RequestView, job: &Job, spec: &Spec) -> Result<(), Refus
     let old = view.spec(job.id).expect("a live job has a spec");
     view.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
     if spec.failure_job != old.failure_job {
-        notices::check_failure_job(view, spec)?;
+        failure_job::check(view, spec)?;
     }
     if !runs_same_work(&old, spec) && !brings_grant(&old, spec) {
         view.check_author(&old, old.submitted_by.as_deref())?;

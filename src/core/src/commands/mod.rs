@@ -14,6 +14,7 @@ mod delete_plain;
 pub mod deploy;
 pub mod edit;
 pub mod evict;
+pub mod failure_job;
 pub mod hold;
 pub mod lease;
 pub mod notices;

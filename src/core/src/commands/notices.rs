@@ -6,17 +6,20 @@ use raftq_types::{
     applied::CommandResponse,
     command::{Notification, PolicyChange},
     error_code::ErrorCode,
+    ids::JobId,
     job::Spec,
     limits,
+    notice::{FailureNotice, NoticeId},
     refusal::Refusal,
 };
 
 use crate::{
     commands::{
         admin::settings,
-        submit::{self, cardinality, environment},
+        failure_job,
+        submit::{self, environment},
     },
-    context::{ApplyContext, view::RequestView},
+    context::ApplyContext,
     query::grants::GrantUse,
     rows::keys,
 };
@@ -37,31 +40,40 @@ pub fn set_command(context: &mut ApplyContext, change: &PolicyChange, command: O
     response
 }
 
-/// Rejects a spec whose failure job could not be submitted, while the submitter can still be told.
-pub fn check_failure_job(view: RequestView, spec: &Spec) -> Result<(), Refusal> {
-    let Some(job) = &spec.failure_job else { return Ok(()) };
-    view.authorize_new_job(&job.queue, None)?;
-    cardinality::check_cardinality(view.state, job).map_err(|refusal| refusal.within("on_failure_job"))
-}
-
 /// Submits the jobs that report failures. A notice is retained if the queue cannot accept its job yet. The leader can
 /// send a notice twice, so unknown notices are ignored.
 pub fn submit_notifications(context: &mut ApplyContext, notifications: &[Notification]) -> CommandResponse {
     for Notification { notice, job } in notifications {
-        let is_submitted = |context: &mut ApplyContext| job.as_ref().is_none_or(|job| try_submit(context, job));
-        // Drop a notice that causes a panic, because the leader would otherwise resend it forever.
-        if context.state.notices.contains_key(notice) && context.run_unit(is_submitted).unwrap_or(true) {
-            context.state.notices.remove(notice);
-            context.state.changes.delete(keys::Notice(*notice));
+        match context.state.notices.get(notice) {
+            None => {}
+            Some(&FailureNotice::FailureJob(failed)) => drop(failure_job::submit(context, *notice, failed)),
+            Some(_) => drop(resolve(context, *notice, |context| {
+                job.as_ref().is_none_or(|job| try_submit(context, job).is_some())
+            })),
         }
     }
     CommandResponse::Done
 }
 
-/// Submits a notification job. Returns `false` if the submission should be retried later.
-fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> bool {
+/// Removes a notice unless `submit` returns false. Returns whether the notice was removed.
+pub(super) fn resolve(
+    context: &mut ApplyContext,
+    id: NoticeId,
+    submit: impl FnOnce(&mut ApplyContext) -> bool,
+) -> bool {
+    // Drop a notice that causes a panic, because the leader would otherwise resend it forever.
+    let is_resolved = context.run_unit(submit).unwrap_or(true);
+    if is_resolved {
+        context.state.notices.remove(&id);
+        context.state.changes.delete(keys::Notice(id));
+    }
+    is_resolved
+}
+
+/// Submits the job that reacts to a failure. Returns `None` while the cluster is full or drained.
+pub(super) fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> Option<Result<JobId, Refusal>> {
     if context.state.drain.drained {
-        return false;
+        return None;
     }
     let mut job = job.clone();
     if environment::check(context.state, &job).is_err() {
@@ -76,5 +88,8 @@ fn try_submit(context: &mut ApplyContext, job: &Arc<Spec>) -> bool {
     } else {
         context.with_rights_of(&source, GrantUse::Submitter, submit)
     };
-    !result.is_err_and(|refusal| matches!(refusal.error_code(), ErrorCode::QueueFull | ErrorCode::Busy))
+    match result {
+        Err(refusal) if matches!(refusal.error_code(), ErrorCode::QueueFull | ErrorCode::Busy) => None,
+        result => Some(result.map(|submitted| submitted.id)),
+    }
 }

@@ -21,6 +21,7 @@ use raftq_types::{
 
 use crate::{
     commands::{
+        failure_job,
         lease::touch::current_lease,
         run_job_unit,
         submit::{cardinality, depend},
@@ -180,6 +181,7 @@ fn revive(context: &mut ApplyContext, job: Box<Job>, deps: Box<[Dependency]>) ->
 
     reopen::reopen_failed_steps(context, id);
     counts::update(context, id, |counts| counts.requeues += 1);
+    failure_job::withdraw(context, id);
     Ok(())
 }
 
@@ -251,6 +253,7 @@ fn requeue_live(context: &mut ApplyContext, target: AuthorizedJob, deps: Option<
 
     reopen::reopen_failed_steps(context, id);
     counts::update(context, id, |counts| counts.requeues += 1);
+    failure_job::withdraw(context, id);
 }
 
 /// Returns whether refreshing the job's dependencies would change nothing. A job on hold keeps receiving outcomes, so

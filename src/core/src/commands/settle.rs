@@ -4,7 +4,7 @@
 //! next tick due, so the work continues on whichever node leads then.
 
 use crate::{
-    commands::{batch, removal, workflow::orphans},
+    commands::{batch, failure_job, removal, workflow::orphans},
     context::{ApplyContext, budget::Account, wake},
     migrate::replay,
 };
@@ -49,7 +49,7 @@ fn run_work_lists(context: &mut ApplyContext) {
 
         // Waking a job can end it, which orphans its children and gives its parents an outcome.
         if !advance_workflows(context) {
-            return;
+            return failure_job::submit_new(context);
         }
     }
 }

@@ -4,11 +4,41 @@ use std::sync::Arc;
 
 use raftq_types::{
     ids::JobId,
-    job::{FailureRule, RunPolicy, Status},
+    job::{FailureRule, Job, RunPolicy, Status},
     notice::{FailureNotice, NoticeId},
+    refusal::Refusal,
 };
 
-use crate::{context::ApplyContext, rows::keys};
+use crate::{
+    context::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob, writer::JobRowWriter},
+    rows::{FinishedPlace, keys, workflow::failure_job_key},
+};
+
+const REASON_SOURCE: &str = "on_failure_job";
+
+impl ApplyContext<'_> {
+    /// Records the handler of a job's latest failure. The row is deleted with the failed job.
+    pub fn record_failure_job(&mut self, failed: JobId, handler: JobId) {
+        self.list_as_not_plain(failed);
+        self.state.changes.put(failure_job_key(failed), handler.0);
+    }
+
+    /// Adds the cause to the reasons of the failed job, because no caller is left to receive it.
+    pub fn record_rejected_failure_job(&mut self, failed: JobId, refusal: &Refusal) {
+        // Only the code is stored, because the wording of a refusal changes without a feature level.
+        let text = format!("the failure job was rejected: {}", refusal.error_code().as_str());
+        let append = |job: &mut Job, writer: &mut JobRowWriter| append_reason(job, writer, REASON_SOURCE, &text);
+
+        self.list_as_not_plain(failed);
+        if self.live_job(failed).is_some() {
+            self.change_silently(AuthorizedJob::system(failed), append);
+        } else if let Some(mut ended) = self.finished_row(failed) {
+            let rules = self.state.rules();
+            append(&mut ended.job, &mut JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, rules));
+            self.state.changes.put(FinishedPlace::of(&ended.job).key_of(failed), ended);
+        }
+    }
+}
 
 /// Stores a notice if the job's new status is a failure. A requeued job can fail again immediately.
 pub fn record_job_failure(context: &mut ApplyContext, id: JobId, policy: &RunPolicy, status: Status) {

@@ -136,7 +136,7 @@ values! {
     workflow::SignalKey => Signal(Option<Json>);
     workflow::SignalNameKey => SignalName(Arc<str>);
     workflow::StepNameKey, workflow::ChangeKey, workflow::ParentStopKey, workflow::PlaceKey => Count(u64);
-    workflow::NextDescendantKey => Count(u64);
+    workflow::NextDescendantKey, workflow::FailureJobKey => Count(u64);
     keys::OpenWait => OpenWait(Box<OpenWait>);
     keys::MailboxSignal => QueuedSignal(QueuedSignal);
     keys::MailboxQueue => SignalSlots(SignalSlots);

@@ -39,6 +39,7 @@ pub type NextDescendantKey = WorkflowKey<22>;
 pub type LineageKey = WorkflowKey<23>;
 pub type OwnedKey = WorkflowKey<24>;
 pub type ShareKey = WorkflowKey<25>;
+pub type FailureJobKey = WorkflowKey<26>;
 
 /// A step, by its position among the steps of its job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -184,6 +185,11 @@ impl OwnedKey {
 /// The key of a mark for an owner that counts among the submitters of a shared key.
 pub(crate) fn share_key(owner: JobId, unique: &str) -> ShareKey {
     ShareKey { job: owner, id: hash(unique, 0) }
+}
+
+/// The key of the ID of the handler that was submitted for the job's latest failure.
+pub(crate) fn failure_job_key(failed: JobId) -> FailureJobKey {
+    FailureJobKey { job: failed, id: 0 }
 }
 
 pub fn read_step(rows: &dyn RowReader, id: StepId) -> Option<Box<Step>> {

@@ -262,11 +262,7 @@ fn describe_state(cause: &StateCause) -> String {
         StateCause::IdempotencyKeyReused { name, number } => {
             format!("idempotency key {name}/{number} was used for another request; use a new number")
         }
-        StateCause::VersionMismatch { id, expected, version } => {
-            format!(
-                "job {id} has changed since version {expected}: it is at version {version}; fetch the job and retry"
-            )
-        }
+        StateCause::VersionMismatch { id, expected, version } => version_mismatch(*id, *expected, *version),
         StateCause::UniqueKeyTaken => "another job has this unique key".to_owned(),
         StateCause::NewKeyTaken { id } => format!("unique: job {id} has this key"),
         StateCause::KeyOfOtherTenant { id } => key_is_held(*id, "belongs to another tenant", TENANT_KEY_HINT),
@@ -368,6 +364,10 @@ fn describe_state(cause: &StateCause) -> String {
 
 fn describe_failed_dependency(subject: &str, status: Status, required: FinalStatuses) -> String {
     format!("cannot retry the job: {}; retry both jobs, or rerun this job", required.describe_mismatch(subject, status))
+}
+
+fn version_mismatch(id: JobId, expected: u64, version: u64) -> String {
+    format!("job {id} has changed since version {expected}: it is at version {version}; fetch the job and retry")
 }
 
 fn describe_limit(limit: ClusterLimit) -> &'static str {

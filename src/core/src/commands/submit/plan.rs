@@ -19,7 +19,7 @@ use raftq_types::{
 use crate::{
     commands::{
         edit::runs_same_work,
-        notices,
+        failure_job,
         submit::{ambiguity, cardinality::NewNames, conflict, depend, other_work, revision::Predecessors},
     },
     context::ApplyContext,
@@ -174,7 +174,7 @@ impl<'a> BatchPlanner<'a, '_> {
     ) -> Result<JobPlan, Refusal> {
         let context = self.context;
         context.view().authorize_new_job(&spec.queue, spec.unique.as_deref())?;
-        notices::check_failure_job(context.view(), spec)?;
+        failure_job::check(context.view(), spec)?;
         check_rerun(context, spec)?;
 
         // The key is checked before the capacity, so that a full cluster still accepts a job that it already has.

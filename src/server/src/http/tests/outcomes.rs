@@ -3,6 +3,20 @@
 use super::*;
 
 #[tokio::test]
+async fn edit_of_arguments_needs_a_new_failure_job() {
+    let cluster = SecuredCluster::start(1).await;
+    let token = cluster.token("shop", &["submit"], &["default"]).await;
+    let spec = json!({ "kind": "ship", "args": "typo", "on_failure_job": { "kind": "sorry", "args": "typo" } });
+    let path = format!("/v1/jobs/{}", cluster.submit_as(&token, &spec.to_string()).await);
+    let edit = async |patch: Value| cluster.request(&token, Method::PATCH, &path, &patch.to_string()).await;
+
+    edit(json!({ "args": "fixed" })).await.assert_invalid("on_failure_job");
+    edit(json!({ "priority": 3 })).await.assert_status(200);
+    edit(json!({ "args": "fixed", "on_failure_job": { "kind": "sorry", "args": "fixed" } })).await.assert_status(200);
+    cluster.end().await;
+}
+
+#[tokio::test]
 async fn submit_with_unusable_failure_job_is_rejected() {
     let cluster = SecuredCluster::start(1).await;
     let token = cluster.token("shop", &["submit"], &["default"]).await;

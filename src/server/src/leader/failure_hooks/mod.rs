@@ -1,5 +1,4 @@
-//! Failure notifications: the leader submits a job for each failure that has a notification command, and the job that
-//! a failed job names in `on_failure_job`.
+//! Failure notifications: the leader submits a job for each failure that has a notification command.
 //!
 //! A notification runs the failed job's notification command, or the cluster's default. The command receives the details in
 //! environment variables and on standard input, so a mail command needs only an address. The state machine removes a
@@ -10,22 +9,15 @@ mod report;
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_core::{
-    State,
-    query::grants::GrantUse,
-    rows::{RowReader, TypedRows, keys},
-};
+use raftq_core::{State, query::grants::GrantUse, rows::RowReader};
 use raftq_types::{
     access::{
         AuthMode,
         grant::{Grant, NOTIFICATION_SOURCE},
     },
     command::{Command, Notification},
-    ids::{JobId, Priority, WallMs},
-    job::{
-        Depends, FailureRule, FinalStatuses, JobRef, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload,
-        QUEUE_DEFAULT, Reason, Spec,
-    },
+    ids::{Priority, WallMs},
+    job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload, QUEUE_DEFAULT, Reason, Spec},
     limits,
     notice::FailureNotice,
 };
@@ -81,9 +73,8 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
     let mut bytes = 0;
     for (&id, notice) in state.notices().iter().take(CHUNK) {
         let (job, spec_bytes) = match notice {
-            FailureNotice::FailureJob(failed) => rows
-                .read(keys::Spec(*failed))
-                .map_or_default(|stored| (failure_job(*failed, &stored.spec), stored.spec.bytes())),
+            // The state machine builds this job itself.
+            FailureNotice::FailureJob(_) => (None, 0),
             notice => FailureReport::read(state, rows, notice)
                 .map_or_default(|report| (notification_job(state, rows, &report), report.spec_bytes)),
         };
@@ -94,20 +85,6 @@ fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
         }
     }
     batch
-}
-
-/// Builds the job that the spec of the failed job `id` names. Returns `None` if an edit has removed that job.
-fn failure_job(id: JobId, failed: &Spec) -> Option<Spec> {
-    let mut spec = Spec::clone(failed.failure_job.as_ref()?);
-    // The dependency gives the handler the error. A user can have canceled the failed job in the meantime.
-    let accept = FinalStatuses { success: false, error: true, canceled: true };
-    spec.ops[0].depends.push(Depends { on: JobRef::Id(id), accept });
-
-    spec.comment.get_or_insert_with(|| format!("handles the failure of job {id}").into());
-    spec.tenant = spec.tenant.or_else(|| failed.tenant.clone());
-    spec.submitted_by.clone_from(&failed.submitted_by);
-    spec.copy_grant(failed);
-    Some(spec)
 }
 
 /// Builds the notification job for a failure. Returns `None` if a command is no longer configured.
