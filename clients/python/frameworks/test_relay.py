@@ -166,3 +166,24 @@ def test_relay_with_tls_connects_only_with_the_right_ca() -> None:
         url = f"{postgres.url}?sslmode=verify-full&sslrootcert={postgres.ca}"
         with relaying(url, variables), psycopg.connect(url, autocommit=True) as db:
             node.client().submit_in(db, queue="encrypted", body="").job(PATIENCE_S)
+
+
+def test_relay_with_a_wrong_setup_exits_before_the_first_row(postgres: Postgres, tmp_path: pathlib.Path) -> None:
+    database = postgres.new_database()
+    with Cluster(tmp_path, 1) as cluster, psycopg.connect(database, autocommit=True) as db:
+        cluster.require_tokens()
+        variables = {"RAFTQ_SERVER": cluster.servers, "RAFTQ_TOKEN": cluster.create_token("shop", "submit")}
+        db.execute("CREATE SCHEMA empty; CREATE ROLE reader LOGIN")
+        db.execute("GRANT SELECT, INSERT ON raftq_outbox, raftq_outbox_identity TO reader")
+        setups = [
+            (f"{database}?sslmod=verify-full", variables, '"sslmod" is not supported'),
+            (f"{database}?options=-csearch_path%3Dempty", variables, "the outbox is in the schema public"),
+            (f"{database}?user=reader", variables, "permission denied for table raftq_outbox; apply"),
+            (database, {**variables, "RAFTQ_TOKEN": cluster.create_token("guest", "read")}, "cannot submit to the cluster"),
+        ]
+
+        with relaying(database, variables):
+            for url, environment, problem in setups:
+                with Relay(url, environment) as standby:
+                    assert standby.process.wait(PATIENCE_S) != 0
+                    assert problem in standby.log

@@ -3,6 +3,7 @@
 //! The cluster's versions make each row exactly one submission ([`raftq_types::outbox`]). The lock in the database only
 //! keeps several relays from sending the same rows in vain.
 
+mod database_url;
 mod error;
 mod table;
 
@@ -54,14 +55,16 @@ struct Relay<'a> {
 impl Relay<'_> {
     async fn serve(&mut self, url: &str) -> Result<Infallible, RelayError> {
         let mut table = OutboxTable::open(url).await?;
+        let rejected = table.count_rejected().await?;
+        // A relay that stands by must not learn only during an outage that it cannot use the cluster.
+        self.send(&table.name, &RoundRequest { rejected, ..RoundRequest::default() }).await?;
         while !table.try_lock().await? {
             self.report(format!("standing by, because another relay serves the outbox {}", table.name));
             sleep(RETRY_DELAY).await;
         }
 
-        let mut rejected = table.count_rejected().await?;
-        let mut counted_at = Instant::now();
-        let mut latest = self.send(&table.name, &RoundRequest { rejected, ..RoundRequest::default() }).await?;
+        let (mut rejected, mut counted_at) = (table.count_rejected().await?, Instant::now());
+        let mut latest = self.send(&table.name, &RoundRequest::default()).await?;
         self.report(format!("relaying the outbox {}", table.name));
 
         // The first round tells the cluster at once that the relay is back.

@@ -10,7 +10,7 @@ use sqlx::{
 };
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::RelayError;
+use crate::{RelayError, database_url};
 
 /// Creates the tables of an outbox, unless they exist.
 pub const SCHEMA: &str = include_str!("schema.sql");
@@ -32,6 +32,16 @@ const SETTINGS: &str = "
     SET enable_seqscan = off;
     SET enable_bitmapscan = off;
     SET jit = off";
+
+const FIND_HIDDEN_OUTBOX: &str = "
+    SELECT relnamespace::regnamespace::text FROM pg_class
+    WHERE relname = 'raftq_outbox' AND NOT EXISTS (
+        SELECT FROM pg_class WHERE relname = 'raftq_outbox' AND pg_table_is_visible(oid)
+    )";
+
+const CHECK_PRIVILEGES: &str = "
+    UPDATE raftq_outbox SET error = error WHERE false;
+    DELETE FROM raftq_outbox WHERE false";
 
 /// See the trigger in [`SCHEMA`]. The lock is granted only if no transaction that has not notified is still open.
 const REQUEST_NOTIFICATIONS: &str = "SELECT pg_try_advisory_lock('raftq_outbox'::regclass::integer, 0)";
@@ -76,14 +86,21 @@ pub struct Page {
 impl OutboxTable {
     /// Connects to the database, and creates the tables if they are missing.
     pub async fn open(url: &str) -> Result<Self, RelayError> {
-        let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(CONNECT_TIMEOUT).connect_lazy(url)?;
+        let pool = PgPoolOptions::new().max_connections(1).acquire_timeout(CONNECT_TIMEOUT);
+        let pool = pool.connect_lazy_with(database_url::parse(url)?);
         let mut connection = PgListener::connect_with(&pool).await?;
         // A new connection would lack the lock.
         connection.eager_reconnect(false);
 
+        // A second outbox would leave the application's rows waiting forever.
+        if let Some(schema) = in_time(sqlx::query_scalar(FIND_HIDDEN_OUTBOX).fetch_optional(&mut connection)).await? {
+            return Err(RelayError::OtherSchema(schema));
+        }
+
         let name = in_time(async {
             sqlx::raw_sql(SETTINGS).execute(&mut connection).await?;
             create_tables(&mut connection).await?;
+            sqlx::raw_sql(CHECK_PRIVILEGES).execute(&mut connection).await?;
             sqlx::query_scalar(READ_NAME).fetch_one(&mut connection).await
         });
         Ok(Self { name: name.await?, connection })
