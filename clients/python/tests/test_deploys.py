@@ -61,7 +61,7 @@ def test_deploy_changes_limits_and_prunes_and_old_worker_does_not_undo_it(
 def test_worker_creates_schedule_once_its_limit_is_defined(client: raftq.Client, caplog: pytest.LogCaptureFixture) -> None:
     client.task("limited", queue="limited", cron="@yearly", limits=["defined-later"])(lambda: None)
     is_checked = threading.Event()
-    syncing = sync_in_background(client, client.functions.schedules, is_checked.set, print)
+    syncing = sync_in_background(client, client.functions.schedules, client.worker("limited"), is_checked.set)
     assert is_checked.wait(60)
     assert "defined-later" in caplog.text
 

@@ -105,8 +105,8 @@ def test_worker_that_may_not_create_its_schedule_starts_only_after_a_deploy(tmp_
     with Cluster(tmp_path / "cluster", 1) as cluster:
         cluster.require_tokens()
 
-        def options(user: str, roles: str) -> dict[str, Any]:
-            variables = {"RAFTQ_SERVER": cluster.servers, "RAFTQ_TOKEN": cluster.create_token(user, roles, "--queue", "ticks")}
+        def options(user: str, roles: str, queue: str = "ticks") -> dict[str, Any]:
+            variables = {"RAFTQ_SERVER": cluster.servers, "RAFTQ_TOKEN": cluster.create_token(user, roles, "--queue", queue)}
             return {"cwd": tmp_path, "env": {**os.environ, **variables, "PYTHONPATH": str(PACKAGE / "src")}}
 
         as_worker = options("worker", "work,submit")
@@ -115,11 +115,12 @@ def test_worker_that_may_not_create_its_schedule_starts_only_after_a_deploy(tmp_
         assert "cannot create the missing schedule for periodic:tick" in early.stderr
 
         subprocess.run([*command[:3], "deploy", "periodic", "--app", "shop"], check=True, **options("deploy", "operate"))
-        with subprocess.Popen(command, **as_worker) as worker:
-            try:
-                eventually((tmp_path / "ready").exists)
-            finally:
-                worker.terminate()
+        for queue, settings in (("ticks", as_worker), ("mail", options("mailer", "work,submit", "mail"))):
+            with subprocess.Popen([*command, "--queue", queue], **settings) as worker:
+                try:
+                    eventually((tmp_path / "ready").exists)
+                finally:
+                    worker.terminate()
 
 
 def test_periodic_function_with_required_arguments_is_rejected() -> None:

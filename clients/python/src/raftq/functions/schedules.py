@@ -6,7 +6,8 @@ import json
 import logging
 import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import TYPE_CHECKING, Any
 
 from .._wire.request import segment
@@ -14,6 +15,7 @@ from ..errors import ApiError, Conflict, Error, Forbidden, Invalid, NotFound, To
 
 if TYPE_CHECKING:
     from ..client import Client
+    from ..worker import Worker
     from ..worker.task import Task
 
 log = logging.getLogger("raftq")
@@ -77,28 +79,34 @@ def cancel_waiting_runs(client: Client, function: str, queue: str) -> None:
 
 
 def sync_in_background(
-    client: Client, schedules: Mapping[str, dict[str, Any]], on_checked: Callable[[], object], abort: Callable[[ApiError], object]
+    client: Client, schedules: Mapping[str, dict[str, Any]], worker: Worker, on_checked: Callable[[], object]
 ) -> threading.Thread:
     """Runs `sync_schedules` in a background thread, so that the worker can start immediately."""
 
     def sync() -> None:
         try:
-            sync_schedules(client, dict(schedules), on_checked)
+            sync_schedules(client, dict(schedules), worker.queues, on_checked)
         except ApiError as error:
-            abort(error)
+            worker.abort(error)
 
     thread = threading.Thread(target=sync, name="raftq schedules", daemon=True)
     thread.start()
     return thread
 
 
-def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]], on_checked: Callable[[], object] = lambda: None) -> None:
+def sync_schedules(
+    client: Client,
+    schedules: dict[str, dict[str, Any]],
+    queues: Sequence[str] = ("*",),
+    on_checked: Callable[[], object] = lambda: None,
+) -> None:
     """Creates or updates the schedules, retrying after transient errors and until their limits are defined.
 
-    Raises `Conflict` if another application has the name of a schedule, and `Forbidden` if a schedule is missing and the token
-    cannot create it. Calls `on_checked`, possibly several times, once neither is the case.
+    Raises `Conflict` if another application has the name of a schedule, and `Forbidden` if a schedule for one of `queues` is
+    missing and the token cannot create it. Calls `on_checked`, possibly several times, once neither is the case.
     """
     pause = threading.Event()
+    served = {name for name, definition in schedules.items() if _is_in(queues, definition)}
     postponed: set[str] = set()
     forbidden: dict[str, Forbidden] = {}
     while schedules:
@@ -125,9 +133,13 @@ def sync_schedules(client: Client, schedules: dict[str, dict[str, Any]], on_chec
             continue
         del schedules[name]
 
-    if forbidden:
-        _require_existing(client, forbidden)
+    if required := {name: error for name, error in forbidden.items() if name in served}:
+        _require_existing(client, required)
     on_checked()
+
+
+def _is_in(queues: Sequence[str], definition: Mapping[str, Any]) -> bool:
+    return any(fnmatchcase(definition["spec"].get("queue", "default"), pattern) for pattern in queues)
 
 
 def _require_existing(client: Client, forbidden: Mapping[str, Forbidden]) -> None:

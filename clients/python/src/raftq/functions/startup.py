@@ -41,4 +41,4 @@ def started(
         worker.on_ready = partial(complete, "claim")
         stack.callback(withdraw)
         stack.enter_context(worker)
-        yield sync_in_background(client, schedules, partial(complete, "schedules"), worker.abort)
+        yield sync_in_background(client, schedules, worker, partial(complete, "schedules"))

@@ -120,10 +120,13 @@ class Worker:
         #: Whether the worker has stopped, and will deliver no further tasks.
         self.is_drained = False
 
+        #: The names and patterns of the queues from which the worker claims jobs.
+        self.queues = [queues] if isinstance(queues, str) else list(queues)
+
         self._client = client
         self._claim: dict[str, Any] = {
             "worker": {"id": self.name, "host": host, "pid": os.getpid()},
-            "queues": [queues] if isinstance(queues, str) else list(queues),
+            "queues": self.queues,
             "kinds": [kinds] if isinstance(kinds, str) else list(kinds),
             "steps": True,
             "step_outcomes": True,
@@ -164,7 +167,7 @@ class Worker:
         self._nodes = client._nodes  # noqa: SLF001  A worker is a part of its client.
         self._contact = ContactMonitor(contact_timeout)
 
-        self.link = WorkerLink(self._claim["queues"], pending_work_timeout, history_cache_mb)
+        self.link = WorkerLink(self.queues, pending_work_timeout, history_cache_mb)
         self.link.is_stopping = lambda: self.stopping
         self.waiting_runs = WaitingRuns(self, lambda: len(self._stop_watcher.tasks) - self.lender.lent_slots)
         self.link.slot_lender = self.waiting_runs
@@ -180,7 +183,7 @@ class Worker:
         self._stuck = StuckMonitor(self, self._heartbeat, lambda: self._stop_watcher.tasks, exit_when_stuck)
         self._pipeline = Pipeline()
         #: Fills the slots of tasks that are waiting for other jobs.
-        self.lender = Lender(self, client.session(), self._claim["queues"])
+        self.lender = Lender(self, client.session(), self.queues)
 
     def __enter__(self) -> Self:
         self._signals.install()
@@ -192,9 +195,9 @@ class Worker:
             "slots": self.slots,
             "host": socket.gethostname(),
             "pid": os.getpid(),
-            "queues": self._claim["queues"],
+            "queues": self.queues,
             "kinds": self._claim["kinds"],
-            "metadata": {"queues": self._claim["queues"], "kinds": self._claim["kinds"]},
+            "metadata": {"queues": self.queues, "kinds": self._claim["kinds"]},
             "instance": uuid.uuid4().hex,
             **self._resources.capacity.fields,
         }
