@@ -112,6 +112,6 @@ fn submit_with_time_but_no_job_is_refused() {
     for job in ["-g convert --table - --key id -- echo {id}", "-g publish --key publish -- true", "-- true"] {
         assert!(is_refused(time, job), "{job}");
         assert!(!is_refused("", job), "{job}");
-        assert!(!is_refused(&format!("{time} RAFTQ_JOB_ID=1"), job), "{job}");
+        assert!(!is_refused(&format!("{time} RAFTQ_JOB_ID=4711"), job), "{job}");
     }
 }

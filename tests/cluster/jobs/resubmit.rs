@@ -63,7 +63,7 @@ fn submit_with_unique_key_of_failed_job_reruns_it() {
     let once = "raftq submit --unique pay --no-rerun-on-loss --wait --shell 'echo paid >> paid; false' 2>&1";
     bash(&cluster, once);
     let printed = bash(&cluster, once).stdout;
-    assert!(printed.contains("job 2 has this unique key and has failed or is on hold, so nothing runs"), "{printed}");
+    assert!(printed.contains("cannot use the unique key: job 2 has it and has failed"), "{printed}");
     assert_eq!(bash(&cluster, "cat paid").stdout, "paid\n");
 }
 

@@ -97,8 +97,8 @@ fn parse_supply(entry: &str) -> Result<(Arc<str>, Supply), ApiError> {
 mod tests {
     use super::*;
 
-    fn parse(query: &str) -> Option<Option<WorkerCapacity>> {
-        parse_capacity(&serde_urlencoded::from_str(query).expect(query)).ok()
+    fn parse(query: &str) -> Result<Option<WorkerCapacity>, ApiError> {
+        parse_capacity(&serde_urlencoded::from_str(query).expect(query))
     }
 
     #[test]
@@ -106,15 +106,15 @@ mod tests {
         let free = Free { cores_milli: Some(1500), ram_mb: Some(512), disk_mb: Some(9), time_s: None };
         let named = Supplies([("gpu".into(), Supply::Amount(2000)), ("avx".into(), Supply::Label)].into());
         assert_eq!(
-            parse("slots=4&cores=1.5&ram_mb=512&disk_mb=9&resources=gpu=2,avx&gpu_jobs_only=true"),
-            Some(Some(WorkerCapacity { slots: 4, free, named, gpu_jobs_only: true }))
+            parse("slots=4&cores=1.5&ram_mb=512&disk_mb=9&resources=gpu=2,avx&gpu_jobs_only=true").ok().flatten(),
+            Some(WorkerCapacity { slots: 4, free, named, gpu_jobs_only: true })
         );
     }
 
     #[test]
     fn parse_capacity_without_slots_or_with_invalid_resources_fails() {
         for query in ["cores=1", "resources=avx", "slots=0", "slots=1&resources=io=x", "slots=1&resources=a,,b"] {
-            assert_eq!(parse(query), None, "{query}");
+            assert!(parse(query).is_err(), "{query}");
         }
     }
 }
