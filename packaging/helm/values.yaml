@@ -44,7 +44,7 @@ resources:
 
 # The default pool of workers: docs/operations/kubernetes-workers.md
 worker:
-  # 0 removes the pool. null starts one pod, and leaves the count to `kubectl scale` or an autoscaler.
+  # 0 removes the pool. null starts one pod, and leaves the count to `kubectl scale`. `autoscaling` overrides both.
   replicas: null
   # Scales the pool with KEDA, from and to zero: { maxReplicas: 10, idleSeconds: 300, kinds: [] }
   autoscaling: null

@@ -70,7 +70,12 @@ A pool with `replicas: 0` has no objects.
 
 {{/* Prints something if this container's command ends with `raftq worker`. Any other command is a program that uses a client library. */}}
 {{- define "raftq.runsCommands" -}}
-{{- if and (eq (last .command) "worker") (eq (initial .command | last | default "" | base) "raftq") }}yes{{ end }}
+{{- $words := concat .command (.args | default list) | join "\n" | replace "-m\nraftq\n" "" }}
+{{- if regexMatch "(^|[\n/])raftq\nworker(\n|$)" $words }}
+  {{- if not (regexMatch "raftq\nworker$" (join "\n" .command)) }}
+    {{- fail "cannot pass a pool's settings to `raftq worker`; end the command with these two words, and move their flags to args" }}
+  {{- end }}yes
+{{- end }}
 {{- end }}
 
 {{/*

@@ -81,8 +81,17 @@ spec:
 {{- define "raftq.demandQuery" -}}
 {{- $flags := concat .worker.command .worker.args | join " " }}
 {{- $runsCommands := include "raftq.runsCommands" .worker }}
-{{- $query := dict "queues" (join "," .pool.queues) "kinds" (join "," .pool.autoscaling.kinds) "slots" (int .pool.slots | toString) }}
-{{- if $runsCommands }}{{ $_ := mergeOverwrite $query (include "raftq.capacity" . | fromJson) (dict "kinds" "exec,sleep") }}{{ end }}
+{{- /* The kind of a Python function's jobs is its name with a prefix. */}}
+{{- $kinds := list }}
+{{- range .pool.autoscaling.kinds }}{{ $kinds = append (append $kinds .) (printf "python:%s" (trimPrefix "python:" .)) }}{{ end }}
+{{- if $runsCommands }}{{ $kinds = list "exec" "exec_as" "exec_to_files" "sleep" }}{{ end }}
+
+{{- $query := dict "queues" (join "," .pool.queues) "kinds" (uniq $kinds | join ",") "slots" (int .pool.slots | toString) }}
+{{- if $runsCommands }}
+  {{- $_ := mergeOverwrite $query (include "raftq.capacity" . | fromJson) }}
+{{- else if regexMatch "--slots[= ][0-9]" $flags }}
+  {{- fail (printf "cannot autoscale %s: KEDA would not know of --slots; set slots, and pass --slots=$(POOL_SLOTS)" .part) }}
+{{- end }}
 {{- $_ := set $query "gpu_jobs_only" (contains "--gpu-jobs-only" $flags) }}
 
 {{- $resources := list }}
