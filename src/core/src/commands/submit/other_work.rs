@@ -150,6 +150,7 @@ pub fn newest_of_kind<'a>(context: &'a ApplyContext, spec: &Spec, policy: OnConf
             && stored.submitted_by.as_deref() == Some(&*user_of(context, Some(spec)))
             && check_tenant(context, job.id, Some(spec)).is_ok()
             && conflict::check_entity(context, job, spec).is_ok()
+            && job.workflow().is_none_or(|workflow| workflow.signals == 0)
     };
     jobs.find(|job| !is_own_other_kind(job))
 }

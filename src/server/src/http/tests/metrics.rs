@@ -15,6 +15,7 @@ const GENERATED_CLIENT: &str = "raftq_api";
 /// The key in `meta` under which the Python client stores the index of an array job.
 const ARRAY_INDEX_KEY: &str = "raftq_index";
 const DJANGO_COMMAND: &str = "raftq_worker";
+const OUTBOX_TABLES: [&str; 2] = ["raftq_outbox", "raftq_outbox_identity"];
 const RUST_CLIENT: &str = "raftq_client";
 const JOB_CREDENTIAL: &str = "raftq_job";
 /// An attribute of the Python worker's log records, and a profiler label of the Go worker.
@@ -162,6 +163,7 @@ fn is_metric_name(word: &str) -> bool {
     let has_prefix = word.strip_prefix("raftq_").is_some_and(|rest| rest.starts_with(char::is_alphabetic));
     has_prefix
         && ![GENERATED_CLIENT, ARRAY_INDEX_KEY, DJANGO_COMMAND, RUST_CLIENT, JOB_CREDENTIAL].contains(&word)
+        && !OUTBOX_TABLES.contains(&word)
         && !FAILURE_FIELDS.contains(&word)
         && !WORKER_LABELS.contains(&word)
         && !LOG_TARGETS.contains(&word)

@@ -56,7 +56,7 @@ async fn written_key_of_other_tenant_or_kind_is_rejected() {
     let report = json!({ "kind": "report", "unique": "monthly", "tenant": "acme" });
     let others = [
         (with(&report, json!({ "tenant": "globex" })), "key_of_other_tenant"),
-        (with(&report, json!({ "kind": "invoice" })), "key_of_other_kind"),
+        (with(&report, json!({ "kind": "invoice", "rerun_on_loss": false })), "key_of_other_kind"),
         (json!({ "kind": "report", "unique": "monthly", "args": { "of": "house" } }), "key_of_other_tenant"),
     ];
     let assert_rejected = async |policy: &str| {
@@ -182,9 +182,7 @@ async fn resubmit_failed_workflow_retries_only_the_same_work() {
 async fn resubmit_failed_job_that_must_not_run_twice_runs_nothing() {
     let cluster = TestCluster::formed(1).await;
     let requests = [
-        ("bury", json!({})),
-        ("bury", json!({ "on_conflict": "skip_succeeded" })),
-        ("bury", json!({ "on_conflict": "add_if_failed" })),
+        ("bury", json!({ "on_conflict": "keep" })),
         ("bury", json!({ "once": true })),
         ("error", json!({ "once": true })),
         ("error", json!({ "once": true, "revisions": ["1"] })),

@@ -21,6 +21,7 @@ const WORKER_REQUESTS: &[(&str, &str, &str, bool)] = &[
     ("GET", "/v1/jobs/{id}/replay", "", true),
     ("POST", "/v1/output", r#"{"chunks":[]}"#, true),
     ("GET", "/v1/jobs/{id}/inputs", "", true),
+    ("GET", "/v1/schedule-names", "", true),
     ("GET", "/v1/workers/{id}/stops", "", true),
     ("DELETE", "/v1/workers/{id}/offers", "", true),
     ("PUT", "/v1/workers/{id}", r#"{"ttl_ms":60000}"#, false),
