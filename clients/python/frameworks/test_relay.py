@@ -179,7 +179,7 @@ def test_relay_with_a_wrong_setup_exits_before_the_first_row(postgres: Postgres,
             (f"{database}?sslmod=verify-full", variables, '"sslmod" is not supported'),
             (f"{database}?options=-csearch_path%3Dempty", variables, "the outbox is in the schema public"),
             (f"{database}?user=reader", variables, "permission denied for table raftq_outbox; apply"),
-            (database, {**variables, "RAFTQ_TOKEN": cluster.create_token("guest", "read")}, "cannot submit to the cluster"),
+            (database, {**variables, "RAFTQ_TOKEN": cluster.create_token("guest", "read")}, "requires a token with the role"),
         ]
 
         with relaying(database, variables):
