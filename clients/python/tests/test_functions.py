@@ -467,8 +467,10 @@ def test_chain_runs_functions_in_order_as_one_job(module: Module) -> None:
 
 def test_success_with_remove_deletes_job(module: Module) -> None:
     module.worker()
+    call = module.forget.delay()
+    call.get(60)
     with pytest.raises(raftq.NotFound):
-        module.forget.delay().get(60)
+        call.job.refresh()
 
 
 def test_function_that_holds_the_gil_keeps_its_lease(module: Module) -> None:

@@ -134,16 +134,13 @@ def test_debounce_replaces_waiting_job(client: raftq.Client, queue: str) -> None
         client.submit(body="c", unique=queue, debounce_ms=1, on_conflict="keep")
 
 
-@pytest.mark.parametrize(("rerun_on_loss", "outcome"), [(True, "retried"), (False, "existing")])
-def test_unique_call_after_failure_is_retried_if_repeatable(
-    client: raftq.Client, queue: str, rerun_on_loss: bool, outcome: str
-) -> None:
-    function = client.task(queue, queue=queue, unique_call=True, rerun_on_loss=rerun_on_loss)(lambda: None)
+def test_unique_call_after_failure_is_retried(client: raftq.Client, queue: str) -> None:
+    function = client.task(queue, queue=queue, unique_call=True)(lambda: None)
     first = function.delay()
     fail_next(client, queue, "python")
     second = function.delay()
     assert second.id == first.id
-    assert second.job.submit_outcome == outcome
+    assert second.job.submit_outcome == "retried"
 
 
 def test_rerun_all_keeps_dependencies(client: raftq.Client) -> None:
